@@ -1,5 +1,5 @@
-//! The requests and responses of `/v2/history`. That endpoint atomically changes the keys below a
-//! set of prefixes, and lists past changes.
+//! The requests and responses of `/v2/history`. That endpoint lists past changes, and performs the
+//! atomic multi-key writes of `etcdctl apply` and `undo`.
 
 use std::borrow::Cow;
 use std::ops::Deref;
@@ -46,8 +46,8 @@ pub(crate) struct WantedKeys {
     /// The name of the applied file, used to detect when two files manage the same prefix.
     #[serde(default)]
     pub(crate) file: String,
-    /// The prefixes that hold hooks. Hosts only run hooks whose author is verified. A key below
-    /// these prefixes is therefore rewritten if its author is unverified, even if its value is
+    /// The prefixes that hold hook definitions. Hosts run a hook only if its key has a verified
+    /// author. To record one, the apply rewrites any key here that lacks it, even if the value is
     /// unchanged.
     #[serde(
         default,
@@ -102,7 +102,8 @@ pub(crate) struct PlannedChange {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct ApplyRequest {
     pub(crate) wanted: WantedKeys,
-    /// A precondition: the request is refused unless the current keys still match this [`PlannedChange::state`] digest.
+    /// The [`PlannedChange::state`] digest from an earlier diff. If set, the request is refused if
+    /// the keys have changed since that diff.
     pub(crate) expect: Option<String>,
     #[serde(default)]
     pub(crate) message: String,
@@ -117,7 +118,8 @@ pub(crate) struct ApplyRequest {
 }
 
 impl KeyDiff {
-    /// Returns whether the key is rewritten with the same value, only to record a verified author.
+    /// Returns whether the write leaves the value unchanged. Such a write only serves to record an
+    /// authenticated author for the key.
     pub(crate) fn is_rewrite(&self) -> bool {
         self.after.is_some()
             && self.before == self.after
@@ -149,7 +151,7 @@ pub(crate) struct AppliedChange {
     /// The change's ID in the history, or `None` if nothing changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) id: Option<u64>,
-    /// The index or revision at which the change is complete.
+    /// The v2 index or v3 revision just after the change's last write.
     pub(crate) index: u64,
     pub(crate) added: usize,
     pub(crate) changed: usize,
@@ -188,7 +190,8 @@ pub(crate) struct HistoryEntry {
     pub(crate) key_count: usize,
     pub(crate) keys: Vec<KeyDiff>,
     pub(crate) has_values: bool,
-    /// Whether some keys or values were not recorded, so that the change cannot be undone.
+    /// Whether the history lacks some of the change's keys or values. If so, the change cannot be
+    /// undone.
     pub(crate) is_partial: bool,
     /// Whether the change includes secret keys, so that its values are sent only on request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -202,7 +205,6 @@ pub(crate) struct HistoryEntry {
     pub(crate) undone_by: Option<u64>,
 }
 
-/// A filter for history records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HistoryQuery {
     /// The key whose changes to list, including changes of the keys below it.
@@ -240,7 +242,8 @@ pub(crate) struct TrackedPrefix {
     pub(crate) prefix: String,
 }
 
-/// The reason why a request was refused. A refused request changes no keys.
+/// The reason why a request such as an apply or an undo was refused. A refused request changes no
+/// keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "camelCase")]
 pub(crate) enum ChangeRefusal {
@@ -322,7 +325,6 @@ impl HistoryQuery {
             .finish()
     }
 
-    /// Parses a query string.
     pub(crate) fn parse(text: &str) -> Result<Self, ChangeRefusal> {
         let mut query = Self::default();
         for (name, value) in form_urlencoded::parse(text.as_bytes()) {

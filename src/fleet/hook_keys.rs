@@ -12,7 +12,7 @@ pub(crate) const HOOK_KEYS_PATH: &str = "/v2/history/hooks";
 /// The endpoint that lists the key prefixes from which hosts load hooks, as [`HookGroup`]s.
 pub(crate) const HOOK_GROUPS_PATH: &str = "/v2/fleet/hook-prefixes";
 
-/// The prefixes from which a host takes hooks.
+/// The key prefixes from which a host loads hook definitions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HookPrefixes {
     pub(crate) api: Api,
@@ -29,14 +29,16 @@ pub(crate) struct HookKeys {
     pub(crate) keys: Vec<HookKey>,
 }
 
-/// A key that holds a hook file.
+/// A key whose value is a hook definition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HookKey {
     pub(crate) key: String,
     pub(crate) value: ByteString,
-    /// The index or revision of the key's last write.
+    /// The reason why hosts must not run this hook, or `None` if it is trusted. The JSON field is
+    /// required, so that a missing field is not mistaken for `None`.
     pub(crate) modified: u64,
-    /// The reason why no host may run this hook. The JSON field is required, so that omitting it never implies trust.
+    /// The reason why hosts must not run this hook, or `None` if it is trusted. The JSON field is
+    /// required, so that a missing field is not mistaken for `None`.
     #[serde(deserialize_with = "Option::deserialize")]
     pub(crate) distrust: Option<Distrust>,
 }
@@ -71,7 +73,8 @@ pub(crate) struct HookGroup {
     pub(crate) api: Api,
     pub(crate) prefix: String,
     pub(crate) hosts: Vec<GroupHost>,
-    /// Whether hooks that the caller applies are recorded with a verified author, so that hosts trust them.
+    /// Whether hosts would trust hooks that the caller writes. They do if the cluster can record
+    /// the caller as the verified author.
     pub(crate) trusts_caller: bool,
     /// Whether callers without credentials may write below the prefix.
     pub(crate) is_open_to_guests: bool,
@@ -88,11 +91,11 @@ pub(crate) struct GroupHost {
     /// Whether the host has authenticated under its name, and may read the prefix that it loads
     /// hooks from. Only a trusted host's report can block a change to those hooks.
     pub(crate) is_trusted: bool,
-    /// The reason why the host cannot load hook changes at present.
+    /// The reason why the host currently cannot load updated hook definitions, if any.
     pub(crate) fault: Option<String>,
     /// The names of the hook files on the host's disk. Each overrides a hook of the same name that is stored in a key.
     pub(crate) local_hooks: Vec<String>,
-    /// The keys below the prefix that define the hooks which the host runs.
+    /// The keys that hold the definitions of the host's running hooks.
     pub(crate) hook_keys: Vec<String>,
 }
 
@@ -125,8 +128,8 @@ impl HookPrefixes {
     }
 }
 
-/// Returns whether hosts that take hooks from `prefix`, which has no final slash, load `key` as a hook definition.
-/// They never load hidden v2 keys.
+/// Returns whether `key` is a hook definition for hosts that load hooks from `prefix`. Hidden v2
+/// keys are never hook definitions. `prefix` must not end in a slash.
 pub(crate) fn is_hook_key(api: Api, prefix: &str, key: &str) -> bool {
     key.strip_prefix(prefix).is_some_and(|rest| {
         let is_hidden = api == Api::V2 && rest.contains("/_");

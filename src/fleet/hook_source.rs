@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Api;
 
-/// The name of a pseudo hook that stands for loading hooks from keys. Host reports and change
-/// outcomes list it like a real hook.
+/// The name under which host reports and change outcomes list the status of loading hooks from
+/// keys, as if that task were itself a hook.
 pub(crate) const SOURCE_NAME: &str = "hooks-from";
 
 /// A host's report on loading hooks from cluster keys (the `hooks-from` setting).
@@ -15,7 +15,7 @@ pub(crate) struct HookSource {
     pub(crate) api: Api,
     /// The key prefixes from which the host loads hooks, without a trailing slash.
     pub(crate) prefixes: Vec<String>,
-    /// The store index up to which the host has loaded changes of the hook keys.
+    /// The store index up to which the host has loaded changes to its hook definitions.
     pub(crate) index: u64,
     /// The reason why the host cannot load further changes of the hook keys.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -24,15 +24,15 @@ pub(crate) struct HookSource {
     pub(crate) rejected: Vec<RejectedHook>,
 }
 
-/// A hook definition, stored in a key, that a host refuses to run in its current version.
+/// A key whose current value is a hook definition that a host refuses to run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RejectedHook {
     pub(crate) key: String,
     /// The index or revision of the key's last write.
     pub(crate) index: u64,
     pub(crate) kind: Rejection,
-    /// The reason for the rejection, without the key's name. If a local hook of the same name
-    /// overrides this hook, this is the path of the local hook.
+    /// The reason for the rejection, without the key's name. For a hook that is overridden by a
+    /// local hook of the same name, the field holds the local hook's path instead.
     pub(crate) reason: String,
 }
 
@@ -45,7 +45,8 @@ pub(crate) enum Rejection {
     Duplicate,
     /// The host has a local hook of the same name.
     Shadowed,
-    /// The hook's author is not verified. Also the fallback for causes that a later release adds.
+    /// The key's value was not written by an authenticated author. Unknown reasons from newer
+    /// releases also deserialize to this variant.
     #[serde(other)]
     Refused,
 }

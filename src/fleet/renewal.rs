@@ -31,8 +31,8 @@ pub(crate) struct RenewalResults {
     /// The index of each key after its renewal, in request order, or `None` if the key was not
     /// renewed.
     pub(crate) indices: Vec<Option<u64>>,
-    /// The revision at which any drain last changed. It is guaranteed to be current only if at
-    /// least one key was renewed.
+    /// The revision of the latest change to any host's drain state. It may be stale if no key was
+    /// renewed.
     pub(crate) drains: u64,
 }
 

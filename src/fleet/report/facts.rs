@@ -11,7 +11,8 @@ use super::{NAME_BYTES_MAX, clean};
 use crate::api::Api;
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The maximum number of watched keys that are reported for one follower hook.
+/// The maximum number of watched keys reported for a hook that watches service announcements, such
+/// as a load balancer's hook.
 const FOLLOWED_KEYS_MAX: usize = 64;
 
 /// The settings and the progress of an announcer.
@@ -75,7 +76,8 @@ pub(crate) struct FollowerFacts {
     pub(crate) api: Api,
     pub(crate) keys: Vec<String>,
     pub(crate) recursive: bool,
-    /// The index or revision up to which the hook has rendered all changes, and its command and `verify` have passed.
+    /// The index or revision up to which the hook has applied all changes successfully, including
+    /// running its command and `verify`.
     pub(crate) applied: u64,
     /// Whether the hook is currently unable to apply changes.
     #[serde(skip_serializing_if = "Not::not")]
@@ -97,7 +99,8 @@ pub(crate) struct FollowerQuery {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct FollowerProgress {
-    /// The followers that have not applied the change, the failing ones first.
+    /// The hooks that watch the announced key and have not applied its change yet. Failing hooks
+    /// come first.
     pub(crate) pending: Vec<PendingFollower>,
     /// Whether the responding member may be missing host reports, so that `pending` may be incomplete.
     pub(crate) lacks_reports: bool,
@@ -147,14 +150,14 @@ pub(super) fn bound_progress(progress: &mut HookProgress) {
 }
 
 impl FollowerProgress {
-    /// Returns whether every hook that watches the announced key has applied the change. A
-    /// withdrawal is complete only then.
+    /// Returns whether every hook that watches the announced key has applied the key's write or
+    /// removal. Withdrawing a service waits for this.
     pub(crate) fn is_confirmed(&self) -> bool {
         !self.lacks_reports && self.pending.is_empty()
     }
 
-    /// Returns whether every hook that watches the announced key has applied the change or is
-    /// failing. Unlike a withdrawal, a new announcement does not wait for failing hooks.
+    /// Returns whether each hook that watches the announced key has either applied the key's change
+    /// or is failing. This is enough after announcing a service, but not after withdrawing one.
     pub(crate) fn is_confirmed_or_failing(&self) -> bool {
         !self.lacks_reports && self.pending.iter().all(|follower| follower.is_failing)
     }

@@ -42,8 +42,10 @@ pub(crate) struct ListedFailure {
 }
 
 impl StepFailure {
-    /// Truncates the step, reason and output to the report limits. The hook's keys stay whole,
-    /// because they decide who may read the output, and a truncated key could admit more users.
+    /// Truncates the step, reason and output to the size limits of a report.
+    ///
+    /// The names of the hook's keys are not truncated. Read access to those keys decides who may
+    /// see the output, so a truncated name could reveal the output to more users.
     pub(super) fn bound(&mut self) {
         clean(&mut self.step, NAME_BYTES_MAX);
         clean(&mut self.reason, DETAIL_BYTES_MAX);

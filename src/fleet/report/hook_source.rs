@@ -6,7 +6,8 @@ use std::cmp::Reverse;
 use super::{DETAIL_BYTES_MAX, Item, Level, UP_TO_DATE, clean};
 use crate::fleet::hook_keys::{HookSource, RejectedHook, Rejection, SOURCE_NAME};
 
-/// The state of the `hooks-from` item when the host can load hooks from keys, but has rejected some of them.
+/// The status that a host reports for `hooks-from` when it can read the hook definitions, but has
+/// rejected some of them.
 const INCOMPLETE: &str = "incomplete";
 
 /// The largest number of rejected hooks in a report.
@@ -17,7 +18,7 @@ const REJECTED_MAX: usize = 16;
 pub(super) const KEY_BYTES_MAX: usize = 4096;
 
 impl HookSource {
-    /// Converts this state into a report item, which is listed among the host's hooks.
+    /// Converts the `hooks-from` status into an item that the host's report lists like a hook.
     pub(crate) fn into_item(self) -> Item {
         let worst = self.rejected.iter().map(RejectedHook::level).max();
         let (state, level) = match worst {
@@ -47,7 +48,8 @@ impl HookSource {
     }
 
     /// Truncates the strings and the list of rejected hooks to their size limits. Keeps the most
-    /// severe and most recent rejections, because a change's outcome may depend on them.
+    /// severe and most recent rejections, because the leader needs them to tell whether a key
+    /// change has failed.
     pub(super) fn bound(&mut self) {
         self.rejected
             .sort_by_key(|hook| Reverse((hook.level(), hook.index)));
@@ -67,7 +69,8 @@ impl HookSource {
 }
 
 impl Item {
-    /// Describes the faults of an unhealthy item. A `hooks-from` item yields one fault per rejected hook.
+    /// Describes the faults of this unhealthy hook, service or other status entry. The `hooks-from`
+    /// entry has one fault for each rejected hook definition.
     pub(super) fn list_faults(&self) -> Vec<(Level, String)> {
         match &self.hooks_from {
             Some(source) if self.state == INCOMPLETE => source.list_rejections().collect(),

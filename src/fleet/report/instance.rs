@@ -1,7 +1,8 @@
 //! Tracks the running daemon processes of each host, to detect cloned hosts.
 //!
-//! Clones of a disk share a name, a key and a machine id, so each daemon picks a random id at startup. Only timing
-//! distinguishes a clone from a restart: clones run at the same time.
+//! Hosts cloned from one disk have the same name, private key and machine id. To tell them apart,
+//! each daemon picks a random id at startup. A restart also produces a new id, so two ids indicate
+//! clones only if both processes run at the same time.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -15,8 +16,7 @@ use super::table::{HOSTS_MAX, RETENTION, SILENCE};
 /// requests that concern their own host.
 pub(crate) const INSTANCE_HEADER: &str = "x-oxetcd-instance";
 
-/// The time allowed for a daemon's in-flight requests to arrive after a new process has replaced
-/// it.
+/// How long after a daemon restart the old process's in-flight requests may still arrive.
 const LATENCY: Duration = Duration::from_secs(1);
 
 /// The maximum number of daemon runs that are remembered per host. At the limit, the least recently
@@ -95,11 +95,11 @@ impl Sightings {
         }
     }
 
-    /// Returns whether the daemon process `id` of `host` can be presumed to have exited. `uptime`
-    /// is the uptime of the process that appears to have replaced it.
+    /// Returns whether the old daemon process `id` of `host` can be presumed to have exited.
+    /// `uptime` is the age of the host's new daemon process.
     ///
-    /// The old process must have been silent for at least [`SILENCE`], and for roughly all of
-    /// `uptime`.
+    /// The old process must have been silent for at least [`SILENCE`], and must not have been heard
+    /// from since about the time that the new one started.
     pub(crate) fn has_ended(
         &mut self,
         host: &str,

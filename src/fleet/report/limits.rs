@@ -21,7 +21,9 @@ impl Items {
         }
     }
 
-    /// Tries to free `excess` bytes by removing informational details of hooks, so that fewer whole items must be dropped.
+    /// Tries to shrink the report by `excess` bytes by removing optional details of hooks, such as
+    /// older failures and extra warnings. Fewer hooks or services then have to be left out
+    /// entirely.
     fn drop_extras(&mut self, mut excess: usize) {
         let mut shrink = |hook: &mut Item, remove: fn(&mut Item)| {
             if excess > 0 {
@@ -31,7 +33,8 @@ impl Items {
             }
         };
 
-        // Drop older failures first, because a client that waits for a change is about to read the latest failure.
+        // Drop all failures except the latest one first. A client that is waiting for a change
+        // still needs the latest failure.
         let mut hooks = Vec::from_iter(&mut self.hooks);
         hooks.sort_by_key(|hook| hook.failure.as_ref().map(|failure| failure.time));
         let earlier_count = hooks.len().saturating_sub(1);
@@ -72,9 +75,11 @@ impl Items {
     }
 }
 
-/// Returns an item's priority for staying in an oversized report.
+/// Returns an item's priority. When a report is too large, the items with the lowest priority are
+/// dropped first.
 ///
-/// Healthy announcers and state hooks rank as warnings, because the rollout coordinator depends on them.
+/// Announcers and state hooks get at least the priority of a warning, because the rollout
+/// coordinator needs them even when they are healthy.
 fn rank(item: &Item) -> Level {
     if item.hooks_from.is_some() {
         Level::Problem

@@ -36,8 +36,9 @@ impl Statuses {
         let has_name = |list: &[Item], old: &Item| list.iter().any(|item| item.name == old.name);
         self.0.remove(&push.source);
         self.0.retain(|_, (expiry, old)| {
-            // Remove another process's entry for the same hook immediately. Keep its entry for the same service until that
-            // entry expires, because two announcers of one key may run at the same time.
+            // If another process has reported one of the same hooks, drop that older status at
+            // once. For a service, keep the older status until it expires, because two announcers
+            // of one key may run at the same time.
             old.hooks.retain(|old| !has_name(&new.hooks, old));
             if *expiry <= now {
                 old.services
@@ -59,7 +60,8 @@ impl Statuses {
         self.0.insert(push.source, (expiry, push.items));
     }
 
-    /// Returns the items of all processes, sorted by name.
+    /// Returns the statuses that all local processes have sent, such as those of hooks and
+    /// services, sorted by name.
     pub(super) fn collect(&self, now: Instant) -> Items {
         let mut merged = Items::default();
         for (expiry, items) in self.0.values() {

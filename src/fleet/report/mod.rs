@@ -133,10 +133,11 @@ pub(crate) struct Item {
     /// them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) inputs: Option<inputs::TemplateInputs>,
-    /// Whether the check of a drained or withdrawn service fails.
+    /// Whether the service's health check is failing while the service is drained or withdrawn.
     #[serde(default, rename = "isFailing", skip_serializing_if = "Option::is_none")]
     pub(crate) is_failing: Option<bool>,
-    /// The keyspace of a service. Announcers and daemons of 0.2.0 omit it.
+    /// The keyspace (v2 or v3) of a service's key. `None` if the announcer or the daemon runs
+    /// release 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) api: Option<Api>,
     /// The time that load balancers get to apply a change of the service's key (`--stop-delay`), in
@@ -156,8 +157,8 @@ pub(crate) struct Item {
     /// them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) announcer: Option<AnnouncerFacts>,
-    /// The hook's watched keys and progress, if announcers wait for this hook to apply their
-    /// changes, as they do for a load balancer's hook.
+    /// The hook's watched keys and last applied index. Set only for a hook that announcers wait
+    /// for, such as a load balancer's hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
     /// The keys and the progress of a state hook. Agents and daemons older than 0.4.0 omit them.
@@ -179,7 +180,7 @@ pub(crate) struct TemplateUse {
     pub(crate) host: String,
 }
 
-/// The statuses of one process, or of one host.
+/// The statuses of the hooks, services, locks and backups of one process or one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Items {
@@ -194,10 +195,10 @@ pub(crate) struct Items {
 /// A status update from a local process to its daemon. It replaces all items that the process pushed earlier.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Push {
-    /// An id that no other process of the host uses.
+    /// The ID of the sending process, unique on this host.
     pub(crate) source: String,
-    /// The number of seconds without another update after which the daemon assumes that the process
-    /// has ended.
+    /// The lifetime of this status, in seconds. If no update arrives within it, the daemon assumes
+    /// that the process has exited.
     pub(crate) ttl: u16,
     #[serde(flatten)]
     pub(crate) items: Items,
@@ -219,8 +220,8 @@ pub(crate) struct Report {
     pub(crate) name: String,
     pub(crate) role: Role,
     pub(crate) hostname: Option<String>,
-    /// The IP address from which a member received this report. For a host that is a member itself,
-    /// listings fall back to its peer address.
+    /// The reporting host's IP address, as seen by the member that received the report. If the host
+    /// is itself a member and this is `None`, listings show its peer address.
     pub(crate) address: Option<String>,
     pub(crate) version: String,
     /// The time at which the daemon started, in milliseconds since 1970. It distinguishes two
@@ -229,7 +230,8 @@ pub(crate) struct Report {
     /// The daemon's [`instance::Instance`] id, which distinguishes daemons that started in the same millisecond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) instance: Option<u64>,
-    /// The digest of the host's machine id. Locksmith identifies the holders of the reboot lock by machine id.
+    /// The digest of the host's machine id. It maps a holder of the reboot lock to this host,
+    /// because locksmith (CoreOS's reboot manager) records only machine ids.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) machine: Option<u64>,
     /// Whether the daemon started so recently that some local hooks and announcers may not have
@@ -317,7 +319,8 @@ impl Item {
         }
     }
 
-    /// Replaces a stale state with `state`, and moves the last reported state into the detail text.
+    /// Marks this item's status as stale by setting it to `state`. The last reported status moves
+    /// into the detail text.
     fn outdate(&mut self, state: &str, level: Level) {
         if self.state != state {
             self.detail = format!("last reported: {}", self.describe());
@@ -359,15 +362,15 @@ impl Item {
         self.notices.bound();
     }
 
-    /// Marks the state as unknown, and raises the level to at least a warning. A problem keeps its level.
+    /// Marks the item's state as unknown, and raises its severity to at least `Level::Warning`.
     fn doubt(&mut self) {
         self.outdate(UNKNOWN, self.level.max(Level::Warning));
     }
 }
 
 impl Items {
-    /// Returns the host's status in loading hooks from keys (`hooks-from`). Sets `fault` if the
-    /// hook service is not running.
+    /// Returns the status of `hooks-from`, which loads the host's hooks from keys. If the hook
+    /// service is not running, the result's `fault` says so.
     pub(crate) fn find_hook_source(&self) -> Option<HookSource> {
         self.hooks.iter().find_map(|item| {
             let mut source = item.hooks_from.clone()?;
@@ -390,7 +393,7 @@ impl Items {
     /// Copies each item of `earlier` that `self` lacks into `self`, with its state set to unknown.
     /// Items that `self` already has are removed from `earlier`.
     fn inherit(&mut self, earlier: &mut Self) {
-        // Do not carry locks over, because they may have been released at any time.
+        // Do not copy locks from the earlier report, because they may have been released since.
         earlier.locks.clear();
 
         for (list, missing) in self.lists_mut().into_iter().zip(earlier.lists_mut()) {
@@ -432,8 +435,9 @@ impl Report {
         self.items.bound();
     }
 
-    /// Copies missing items from the `earlier` report while the daemon is starting, and sets their
-    /// state to unknown. Without them, a restart would hide faults.
+    /// Fills this report with the hooks and services from `earlier` that have not reported since
+    /// the daemon started, and marks their state as unknown. This keeps a restart from hiding
+    /// faults. Does nothing once the daemon has finished starting.
     fn inherit(&mut self, earlier: &Self) {
         if !self.is_starting || earlier.started > self.started {
             return;

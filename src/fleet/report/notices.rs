@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, clean, format_time};
 
-/// The largest number of warnings, and of changed files, in the report of one hook.
+/// The maximum length of each list in a hook's `Notices`: the warnings, and the externally changed
+/// files.
 const NOTICES_MAX: usize = 8;
 
 /// How long an external edit of a rendered file stays reported, in seconds. The limit applies only
@@ -18,7 +19,7 @@ const DRIFT_WARNS_FOR: i64 = 24 * 3600;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Notices {
-    /// The warnings of the last rendering.
+    /// The warnings from the last time that the hook's templates were rendered.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,
     /// The last change that another program made to each rendered file.
@@ -49,8 +50,8 @@ impl Notices {
         lines
     }
 
-    /// Truncates the warnings and file changes, in length and number, to fit a report. Keeps the
-    /// most recent file changes.
+    /// Limits the number and length of the warnings and of the notices about externally changed
+    /// files, so that they fit in a host report. Keeps the newest file notices.
     pub(super) fn bound(&mut self) {
         if self.warnings.len() > NOTICES_MAX {
             let more = self.warnings.split_off(NOTICES_MAX - 1).len();

@@ -33,21 +33,21 @@ struct ReporterState {
     /// The base from which each report is built. Its item lists are empty.
     report: Report,
     statuses: Statuses,
-    /// The status items saved by the daemon's previous run. During startup, they stand in for local
-    /// processes that have not resent their status yet.
+    /// The statuses that the daemon saved before it restarted. During startup, they are reported
+    /// for local processes that have not resent their status yet.
     earlier: Items,
     /// When and why this member last refused another host's report.
     refusal: Option<(Instant, String)>,
-    /// The hosts that this member has refused to enrol or to accept as standbys, each with the time
-    /// of its last attempt.
+    /// The hosts that this member has turned away, whether they asked to enrol or to become
+    /// standbys. Each is stored with the time of its last attempt.
     refused: BTreeMap<u64, (Instant, RefusedHost)>,
     /// The callbacks to run when a status update from a local process changes the report. A
     /// callback is removed once it returns false.
     listeners: Vec<Box<dyn Fn() -> bool + Send>>,
 }
 
-/// The statuses that a member saves to disk, to restore them after a restart. Workers and standbys
-/// save nothing, because the members keep their reports.
+/// The statuses of local hooks and services, which a member saves to disk so that they survive a
+/// restart. Workers and standbys need no such file, because their reports are kept on the members.
 #[derive(Serialize, Deserialize)]
 struct Summary {
     format: u32,

@@ -18,7 +18,8 @@ const CONTESTED_FOR: Duration = Duration::from_secs(30);
 /// The time after which the report of a silent host is dropped.
 pub(super) const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// The limits on the number and total size of stored reports. Members are exempt, so that other hosts cannot crowd them out.
+/// The limits on the number and total size of stored reports. Members' reports are exempt, so that
+/// a full table never rejects them.
 pub(super) const HOSTS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 32 << 20;
 
@@ -32,7 +33,7 @@ pub(crate) struct Table {
     entries: BTreeMap<String, Entry>,
     /// The total size of all reports in bytes, when encoded as JSON.
     bytes: usize,
-    /// The number of entries with a report.
+    /// The number of entries that hold a report, as opposed to the tombstone of a removed host.
     count: usize,
 }
 
@@ -46,20 +47,20 @@ pub(crate) struct HeardReport {
 }
 
 pub(super) struct Entry {
-    /// The time of the host's last report or heartbeat. For a forgotten host, it is the time at
-    /// which the host was forgotten.
+    /// The time of the host's last report or heartbeat. If this entry is the tombstone of a removed
+    /// host, the time of the removal.
     pub(super) heard: Instant,
-    /// The last time at which two daemons used this name.
+    /// The last time at which two different daemons were seen reporting under this host name.
     contested: Option<Instant>,
     /// The time at which the host sent the report directly to this member. `None` if another member relayed it.
     received: Option<Instant>,
-    /// The report with its digest, or `None` if this entry is the tombstone of a forgotten host.
+    /// The report with its digest. `None` marks a tombstone, left when the host was removed from
+    /// the table.
     pub(super) report: Option<(u64, Arc<Report>)>,
     /// Whether the sender authenticated as the host that the report describes.
     ///
-    /// `None` means that a member older than 0.4.0 relayed the report, and may have dropped unknown
-    /// fields. The relayed copy is replaced as soon as possible, even though its digest still
-    /// matches.
+    /// `None` if the report was relayed by a member older than 0.4.0. That member may have dropped
+    /// fields that it does not know, so the report is fetched again even if its digest matches.
     is_proven: Option<bool>,
     bytes: usize,
 }
@@ -116,9 +117,13 @@ impl Table {
     ) -> Result<(), Full> {
         let name = report.name.clone();
 
-        // Detect two daemons that use the same name: the stored report comes from a daemon that
-        // started later, and arrived while the current sender was running. Comparing start times
-        // alone is not enough, because a restarted daemon looks older if the clock was set back.
+        // Detect two daemons that use the same host name. Both must hold:
+        //
+        // - The stored report comes from a daemon that started later than the sender.
+        // - That daemon was heard from while the sender was already running.
+        //
+        // The first test alone would also match a single daemon that restarted after its clock was
+        // set back.
         let overlap = uptime.map_or(SILENCE, |uptime| uptime.min(SILENCE));
         let is_contested = self.entries.get(&name).is_some_and(|entry| {
             let is_later = |(_, other): &(u64, Arc<Report>)| {
@@ -144,7 +149,6 @@ impl Table {
         Ok(())
     }
 
-    /// Returns the digest of a host's report.
     pub(crate) fn find_digest(&self, name: &str) -> Option<u64> {
         self.entries.get(name)?.digest()
     }
@@ -179,9 +183,10 @@ impl Table {
             .is_some_and(|entry| entry.is_contested(now))
     }
 
-    /// Returns whether a standby has reported under `name` within the given time.
+    /// Returns whether a standby called `name` has sent a report in the last `within`.
     ///
-    /// A recently reporting member counts too, because a member that was just removed becomes a standby.
+    /// A recent report from a member of that name counts too, because the member may just have been
+    /// removed and become a standby.
     pub(crate) fn has_standby(&self, name: &str, within: Duration, now: Instant) -> bool {
         self.entries.get(name).is_some_and(|entry| {
             match entry.report.as_ref().map(|(_, report)| report.role) {
@@ -220,7 +225,7 @@ impl Table {
         self.count = self.entries.values().filter_map(Entry::digest).count();
     }
 
-    /// Lists the entries whose names follow `after`, without their reports.
+    /// Lists the entries of the hosts whose names sort after `after`. The full reports are omitted.
     pub(crate) fn list(&self, after: &str, now: Instant) -> impl Iterator<Item = SharedEntry> {
         let following = (Bound::Excluded(after), Bound::Unbounded);
         let entries = self.entries.range::<str, _>(following);
@@ -238,12 +243,11 @@ impl Table {
         })
     }
 
-    /// Merges an entry from another member. Returns the host's name if its full report must be
-    /// fetched.
+    /// Merges a host's entry from another member into this table. Returns the host's name if its
+    /// full report must be fetched.
     ///
-    /// The entry carries ages instead of timestamps. They are subtracted from `asked`, the time at
-    /// which this member requested the entry, so that network delay never makes the entry look
-    /// newer.
+    /// `asked` is the time at which this member requested the entry. The entry's ages are counted
+    /// back from that time, so that network delay never makes a report look newer than it is.
     pub(crate) fn merge(&mut self, shared: SharedEntry, asked: Instant) -> Option<String> {
         if !is_valid_name(&shared.name) {
             return None;
@@ -257,9 +261,9 @@ impl Table {
         let contested = shared.contested.and_then(to_time);
 
         if let Some(local) = self.entries.get_mut(&shared.name) {
-            // Detect a cloned host: two daemons with different start times that report under one
-            // name. Both must be running if the daemon known here reported before and after the
-            // daemon in `shared`.
+            // Detect a cloned host, that is, two running daemons with the same name but different
+            // start times. To rule out a restart, require that the daemon in `local` reported both
+            // before and after the daemon in `shared`.
             let is_copy = shared
                 .started
                 .is_some_and(|other| Some(other) != local.started())
@@ -285,8 +289,9 @@ impl Table {
             return Some(shared.name);
         }
 
-        // Drop the relayed report silently if the table is full. The host still finds out, because
-        // the member that it polls will eventually refuse the report too.
+        // Ignore a full table, because this report was only relayed by another member. The
+        // reporting host still gets an error once the member that it contacts directly has a full
+        // table too.
         let report = shared.digest.zip(shared.report);
         let _ = self.insert(shared.name, heard, contested, report, shared.is_proven);
         None

@@ -40,7 +40,6 @@ pub(crate) struct View {
     pub(crate) reboot_holders: Vec<RebootHolder>,
 }
 
-/// A holder of the reboot lock.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct RebootHolder {
@@ -92,12 +91,12 @@ pub(crate) enum Role {
     Unknown,
 }
 
-/// The reporting status of a host.
+/// Whether a host is sending status reports and, if not, why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Presence {
     Reporting,
-    /// No recent report is known.
+    /// The host has sent no report recently.
     Silent,
     /// The host is a member whose release is too old to send reports.
     Unknown,
@@ -136,10 +135,11 @@ pub(crate) enum Check {
     Backup,
     Certificate,
     Rollout,
-    /// Several hosts have one name.
+    /// Several hosts use the same name.
     Name,
     Enrolment,
-    /// A problem with the report itself. Also the fallback for checks that a later release adds.
+    /// A problem with the host's report itself. Unknown categories from a newer release are also
+    /// decoded as this variant.
     #[serde(other)]
     Report,
 }
@@ -259,7 +259,7 @@ impl Host {
         lists.flat_map(|(kind, list)| list.iter().map(move |item| (kind, item)))
     }
 
-    /// Describes the host's unhealthy items and rollouts.
+    /// Lists the problems of the host's hooks, rollouts, services, locks and backups.
     pub(crate) fn list_faults(&self) -> impl Iterator<Item = Problem> {
         let bad = self
             .list_items()
@@ -416,7 +416,8 @@ impl Host {
         self.add_problem(level, check, text);
     }
 
-    /// Reports an expired or expiring certificate. This includes silent hosts, because the expiry may explain the silence.
+    /// Reports an expired or expiring certificate. Also checks hosts that have stopped reporting,
+    /// because an expired certificate may be the cause.
     fn diagnose_certificate(&mut self, clock: Timestamp) {
         let Some(expiry) = self.certificate_expiry else {
             return;
@@ -531,8 +532,8 @@ fn explain_participant(rollout: &ListedRollout, host: &ListedHost) -> String {
     details.join(", ")
 }
 
-/// Merges the reports in `table` into `recorded`, the hosts that the cluster already knows. Returns
-/// the hosts with their problems diagnosed.
+/// Lists the fleet's hosts and their problems, by combining the cluster's host records (`recorded`)
+/// with the status reports in `table`.
 pub(crate) fn list_hosts(
     mut recorded: BTreeMap<String, Host>,
     table: &Table,
@@ -549,7 +550,8 @@ pub(crate) fn list_hosts(
             super::Role::Worker => Some(Role::Worker),
         };
 
-        // Skip a report whose role contradicts the membership, because the host has since joined or been removed.
+        // Skip the report if it disagrees with the member list about whether the host is a member.
+        // The host has then joined or left the cluster since it sent the report.
         let is_member = recorded.get(name).is_some_and(|host| host.role.is_member());
         if is_member == role.is_none() {
             let host = recorded.entry(name.clone());

@@ -10,7 +10,6 @@ pub(crate) fn format_resume(group: &Group) -> String {
     format_rollout_command("rollout resume", None, group)
 }
 
-/// Returns the command that ends the pause of a rollout.
 pub(crate) fn format_unpause(group: &Group) -> String {
     format_rollout_command("rollout unpause", None, group)
 }

@@ -1,7 +1,8 @@
-//! The requests that change rollouts and drains, with their limits and the reasons for refusing them.
+//! The requests that change rollouts and drains, with their limits and the reasons for refusing
+//! them.
 //!
-//! The limits must not change. Cluster versions 4 and 5 check them while applying the Raft log, so a different limit would
-//! change the result of a replay.
+//! Do not change the limits. At cluster versions 4 and 5, members check them while applying the
+//! Raft log, so replaying an old log with different limits could give a different state.
 
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +42,7 @@ pub(crate) enum FleetRequest {
         host: String,
         group: Option<Group>,
     },
-    /// Begins or ends the pause of a rollout.
+    /// Pauses or unpauses a rollout.
     Pause {
         group: Group,
         is_paused: bool,
@@ -85,8 +86,8 @@ pub(crate) enum Change {
         /// The host's announced keys. `None` below cluster version 5, or if the caller is not authenticated as the host.
         services: Option<Vec<String>>,
     },
-    /// Removes a host from all rollouts, and ends its drains. A halt that the host has caused
-    /// normally stays in effect for the remaining hosts.
+    /// Removes a host from all rollouts, and ends its drains. If the host has halted a rollout, the
+    /// halt stays in effect, unless the hook had never succeeded on that host.
     Forget(String),
     Reboot(RebootRequest),
     /// Revokes a host's turns and its queued reboot, so that no other host waits for it.
@@ -101,7 +102,8 @@ pub(crate) enum Change {
         host: String,
         seen: u64,
     },
-    /// Records additional announced keys for a drained host.
+    /// Adds `services` to the service keys that are recorded for a drained host. Only cluster
+    /// version 5 uses this.
     NoteServices {
         host: String,
         services: Vec<String>,

@@ -11,19 +11,19 @@ pub(crate) type ListAnnounced<'a> = &'a dyn Fn(&str) -> Vec<String>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ServicePattern<'a> {
     pub(super) directory: &'a str,
-    /// The text that an instance's key must have after the instance's name. `None` matches any
-    /// text.
+    /// The part of the key after the instance's name, such as `/url` in `web/host1/url`. `None`
+    /// matches any suffix.
     suffix: Option<&'a str>,
 }
 
 impl<'a> ServicePattern<'a> {
-    /// Derives the service's pattern from a key that `host` announces, by finding the part of the
-    /// key that names the instance:
+    /// Derives the pattern that matches all instances of a service, from the `key` of the instance
+    /// on `host`. The wildcard is the part of the key that names the instance. The first rule that
+    /// applies selects that part:
     ///
-    /// 1. Below `services/NAME`, it is the rest of the key.
-    /// 2. Elsewhere, it is the segment that matches the host's name or follows Traefik's
-    ///    `loadbalancer/servers`.
-    /// 3. Failing that, it is the last segment.
+    /// 1. Everything after `services/<name>/`.
+    /// 2. A segment that matches the host's name, or that follows Traefik's `loadbalancer/servers`.
+    /// 3. The last segment.
     pub(super) fn of(key: &'a str, host: &str) -> Option<Self> {
         let segments = Vec::from_iter(key.split('/'));
         let is_host = |segment: &str| {
@@ -72,8 +72,8 @@ pub(crate) fn is_same_service(key: &str, host: &str, other_key: &str) -> bool {
     ServicePattern::of(key, host).is_some_and(|service| service.has_instance(other_key))
 }
 
-/// Returns whether `name`, from a hook's `services` setting, matches the announcer's systemd `unit` or a `key` below
-/// `/services/NAME`.
+/// Returns whether `name`, an entry of a hook's `services` setting, refers to an announced service.
+/// It does if it names the systemd `unit`, or if `key` is at or below `/services/<name>`.
 pub(crate) fn matches_service_name(name: &str, key: &str, unit: Option<&str>) -> bool {
     fn without_suffix(name: &str) -> &str {
         name.strip_suffix(".service").unwrap_or(name)

@@ -1,11 +1,16 @@
 //! The messages, replicated records and rules of rollouts, drains and reboots. This module does no
 //! I/O.
 //!
-//! A *rollout* applies a key change to a few hosts at a time. A host needs a *turn* before it may
-//! disrupt its services. It requests turns and reports their results in messages called *steps*. A
-//! failure that is blamed on the change *halts* the rollout. After any other failure, the host is
-//! *set aside* and the rollout continues without it. A *follower* is a hook that watches service
-//! announcements, such as a load balancer's hook.
+//! Terms:
+//!
+//! - A *rollout* applies a key change to a few hosts at a time.
+//! - A *turn* is a host's permission to disrupt its services.
+//! - A *step* is a message in which a host requests a turn or reports a result.
+//! - A rollout *halts* if a host fails because of the change.
+//! - A host that fails for another reason is *set aside*: the rollout continues without it.
+//! - A *follower* is a hook that watches service announcements, such as a load balancer's hook.
+//!
+//! Submodules:
 //!
 //! - `step`, `news`: the messages between a host and the cluster.
 //! - `view`: the identifier of a version of the keys.
@@ -18,6 +23,7 @@
 //! - `legacy`: the records and rules of cluster versions 4 and 5.
 //! - `instances`: the grouping of announced keys into services.
 //! - `semaphore`: the value of the reboot lock.
+//! - `advice`: the `etcdctl` commands that messages suggest.
 
 pub(crate) mod advice;
 mod change;

@@ -1,4 +1,5 @@
-//! The details in rollout messages: a host's description of its hook, and the queue status that the cluster returns.
+//! Data in rollout messages: what a host reports about its hook, and what the cluster reports about
+//! the queue for turns.
 
 use std::fmt;
 
@@ -19,21 +20,22 @@ pub(crate) struct HookFacts {
     pub(crate) keys: Vec<String>,
     /// The keys that hold the hook's templates, formatted for display.
     pub(crate) source_keys: Vec<String>,
-    /// The digest of the hook's file.
+    /// The digest of the hook's settings and template files.
     pub(crate) file: String,
-    /// The keys that the host announces. The receiving member moves them to [`StepOrigin::services`].
+    /// The keys of the services that the host announces. The member that receives this request
+    /// moves the list to [`StepOrigin::services`].
     pub(crate) services: Vec<String>,
-    /// The latest request to reread the hook file and keys ([`QueueStatus::probe`]) that the hook
-    /// has carried out.
+    /// The last value of [`QueueStatus::probe`] for which the hook has reread its file and keys.
     pub(crate) confirmed: u64,
     pub(crate) has_never_passed: bool,
-    /// Whether the hook's last change has failed and is not rolled back, so that its service counts
-    /// as already down.
+    /// Whether the hook's last change failed and was not rolled back. If so, the hook's service is
+    /// treated as already down.
     pub(crate) is_broken: bool,
     /// Whether the hook ran its command with the rendered files, and then stayed healthy for its `healthy-for` period.
     pub(crate) has_held: bool,
     pub(crate) failed_step: String,
-    /// The failed step's last output lines, as sent by 0.3.0 agents. A 0.3.0 member writes them to the Raft log.
+    /// The last output lines of the failed step. Only hooks of release 0.3.0 send this field, and a
+    /// member of that release writes it to the Raft log.
     pub(crate) output: String,
     /// The failed step's output, as sent by agents newer than 0.3.0. The receiving member clears
     /// this field, so the output never reaches the Raft log.
@@ -42,14 +44,15 @@ pub(crate) struct HookFacts {
     /// The hook's `services` setting. `None` means that the hook affects every service on its host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) affected: Option<Vec<String>>,
-    /// Whether `verify` was already failing before the change. `None` if this was not tested. It is
-    /// tested only if one of the host's services was down before the turn; see
+    /// Whether `verify` was already failing before the change, or `None` if unknown. The hook runs
+    /// `verify` beforehand only if one of the host's services is already down; see
     /// [`TurnTerms::is_degraded`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) was_failing: Option<bool>,
 }
 
-/// The last lines that a failed step has printed. They can contain any secret, so members keep them only in memory.
+/// The last output lines of a hook's failed command or check. They may contain secrets, so members
+/// keep them only in memory.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct StepOutput {
@@ -77,10 +80,11 @@ impl fmt::Debug for StepOutput {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum StepTrust {
-    /// The caller merely has read access to the keys. Its request affects only its own rollout.
+    /// The caller may read the keys, but has not proved which host it is. Its request cannot delay
+    /// hosts in other rollouts.
     #[default]
     Unproven,
-    /// Access control is off.
+    /// Access control is off, so the caller's identity was not checked.
     Open,
     /// The caller is authenticated as an enrolled host or as root.
     Proven,
@@ -95,7 +99,7 @@ pub(crate) struct StepOrigin {
     pub(crate) services: Vec<String>,
 }
 
-/// The place of a hook or a reboot in the queue.
+/// The state of a hook's or a reboot's request in the queue for turns.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum QueuePlace {
@@ -103,7 +107,7 @@ pub(crate) enum QueuePlace {
     Absent,
     Blocked,
     Halted,
-    /// Capacity is available, but another host goes first.
+    /// Nothing blocks the request, except that another host must go first.
     Preceded,
     Ready,
 }
@@ -120,11 +124,12 @@ pub(crate) struct QueueStatus {
     /// Whether the host has returned from a drain, and the hook has yet to apply the current keys.
     pub(crate) is_behind: bool,
     pub(crate) place: QueuePlace,
-    /// Whether the host may skip the default `healthy-for` period, because identical files have
-    /// already stayed healthy on some host. An explicit `healthy-for` still applies.
+    /// Whether the host may skip the default `healthy-for` period, because some host has already
+    /// stayed healthy with identical files. An explicit `healthy-for` still applies.
     pub(crate) skips_hold: bool,
-    /// The last good version of the keys, for a new host to use during a halt. Watch responses omit
-    /// this field, because watching the queue needs no permission.
+    /// The last good version of the keys, for a new host to use during a halt. It is withheld from
+    /// long-poll responses, because any caller may poll the queue, even without permission to read
+    /// the keys.
     pub(crate) last_good: Option<View>,
     /// The facts that the hook needs during its turn, such as which services it may withdraw. Empty
     /// if the hook has no turn, and `None` below cluster version 6.
@@ -144,30 +149,32 @@ pub(crate) struct QueueStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct TurnTerms {
-    /// The keys of the services that the hook may withdraw before its command, because another
-    /// instance can take their traffic. The keys are normalized by `to_service_keys`.
+    /// The keys of the services that the hook may withdraw before running its command, because
+    /// another instance can take their traffic. They are in the normalized form that
+    /// `to_service_keys` returns.
     pub(crate) replaceable: Vec<String>,
-    /// Whether one of the host's services, possibly unrelated to the hook, was down before the turn. If so, the hook runs
-    /// `verify` before the change, to learn whether its own service was already down.
+    /// Whether any service on the host was down before the turn. That service may be unrelated to
+    /// the hook, so the hook then runs `verify` before the change to find out.
     pub(crate) is_degraded: bool,
     /// Whether root has overridden the safety checks, so that the change proceeds even if a load balancer's hook is failing.
     pub(crate) is_overridden: bool,
 }
 
-/// The reason why a host is waiting, from cluster version 6 on. Its fields are text, so that older clients can show
-/// new causes.
+/// The reason why a host is waiting for its turn. Sent from cluster version 6 on. It uses strings
+/// instead of an enum, so that older clients can display reasons that are added later.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct ListedBlocker {
-    /// A stable name, such as `last-instance` or `failing-follower`.
+    /// A stable identifier for the cause of the wait, such as `last-instance`.
     pub(crate) kind: String,
     pub(crate) reason: String,
     /// Whether the host will stay blocked until something is repaired or an operator steps in,
     /// because no pending turn will unblock it.
     pub(crate) is_stuck: bool,
-    /// The command that ends the wait.
+    /// The command that an operator can run to unblock the host.
     pub(crate) command: Option<String>,
-    /// The harm that the command would do, as a phrase that follows "which", such as "takes /services/web down".
+    /// The harm that running `command` would do, as a verb phrase such as "takes /services/web
+    /// down".
     pub(crate) consequence: Option<String>,
 }
 
@@ -195,8 +202,8 @@ impl ListedBlocker {
     }
 }
 
-/// A request to wait until a queue status differs from `known`. It watches the host's hook in the
-/// rollout `group`, or the host's reboot if `group` is `None`.
+/// A long-poll request that waits until a host's status in the queue differs from `known`. `group`
+/// names the rollout in which the host wants a turn, and is `None` for a reboot.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct TurnWatch {
     pub(crate) group: Option<Group>,
@@ -220,8 +227,8 @@ pub(crate) enum OutCause {
     Drained,
 }
 
-/// The extra parameters of a drain request for a reboot. With them, the reboot is queued until the
-/// host can safely go down.
+/// The parameters that make a reboot's drain request wait in the queue until the host can safely go
+/// down.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct RebootQueueing {
@@ -251,7 +258,8 @@ pub(crate) struct RolloutQuery {
 }
 
 impl StepTrust {
-    /// Returns whether the sender is trusted to delay hosts outside its own rollout.
+    /// Returns whether the sender is trusted. An untrusted sender can only make hosts in its own
+    /// rollout wait.
     pub(crate) fn is_trusted(self) -> bool {
         self != Self::Unproven
     }

@@ -1,4 +1,5 @@
-//! The outcome of a change of keys, as the records store it and the API shows it.
+//! The outcome of a key change: whether the hooks have applied it. These types are used both in the
+//! replicated state and in API responses.
 
 use std::ops::Not;
 
@@ -19,7 +20,8 @@ pub(crate) enum ChangeOutcome {
     InProgress,
     Succeeded,
     Failed {
-        /// The possible causes of the failure. The list omits this change if it is not to blame.
+        /// The possible causes of the failure. The failed change itself is listed only if it may be
+        /// to blame.
         suspects: Vec<Suspect>,
         undo: AutomaticUndo,
     },
@@ -53,7 +55,7 @@ pub(crate) enum Suspect {
 pub(crate) enum AutomaticUndo {
     NotRequested,
     Done,
-    /// The change was not undone. `reason` is worded to follow "because".
+    /// The change was not undone. `reason` completes the sentence "... was not undone because".
     Declined {
         reason: String,
     },
@@ -69,7 +71,7 @@ pub(crate) enum Supersession {
     LaterApplied,
     /// A hook failed with the later change's values.
     LaterFailed,
-    /// The later change restored a key to the value that it had before this change.
+    /// The later change restored a key to the value that it had before the superseded change.
     Reverted,
     /// A hook attempted to apply the superseded change's values, but never succeeded with them.
     NeverPassed,
@@ -94,7 +96,6 @@ pub(crate) enum HookStage {
     Unable,
     Drained,
     Silent,
-    /// The hook has been removed from its host.
     Removed,
     /// The host does not report the hook's progress, for example because it runs an older agent.
     Unchecked,
@@ -105,7 +106,7 @@ pub(crate) enum HookStage {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct HookResult {
     pub(crate) host: String,
-    /// The name and the first key of the hook.
+    /// The hook's name and the first key that it watches.
     #[serde(flatten)]
     pub(crate) group: Group,
     pub(crate) stage: HookStage,
@@ -123,8 +124,8 @@ pub(crate) struct HookResult {
 pub(crate) struct ProgressQuery {
     pub(crate) change: Option<u64>,
     pub(crate) api: Api,
-    /// The prefixes or keys whose hooks are of interest. The query is denied unless the caller may
-    /// read all of them.
+    /// The keys or prefixes that select the hooks to report on. The caller needs read permission
+    /// for every entry.
     pub(crate) prefixes: Vec<String>,
 }
 
@@ -140,7 +141,8 @@ pub(crate) struct ChangeProgress {
     pub(crate) hooks: Vec<HookResult>,
     /// Whether any of the listed hooks is currently rolling back.
     pub(crate) is_rolling_back: bool,
-    /// The queried prefixes that no hook watches. In a query for a change, only the changed keys are considered.
+    /// The queried prefixes that no hook watches. If the query is about one change, a hook counts
+    /// only if it watches one of the changed keys.
     pub(crate) unwatched: Vec<String>,
     /// The IDs of the changes in progress below the queried prefixes, oldest first. Set only in a
     /// query for prefixes.
@@ -150,7 +152,8 @@ pub(crate) struct ChangeProgress {
     pub(crate) lacks_reports: bool,
 }
 
-/// The latest change of a rollout's keys.
+/// The most recent change to the keys that a rollout watches, with its outcome, as the API reports
+/// it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ListedChange {
@@ -180,7 +183,7 @@ impl HookStage {
         )
     }
 
-    /// Returns whether the hook keeps the change from succeeding.
+    /// Returns whether a hook at this stage prevents the change from succeeding.
     pub(crate) fn is_failure(self) -> bool {
         matches!(self, Self::Failed | Self::Halted | Self::Unable)
     }

@@ -27,7 +27,7 @@ pub(crate) struct Overview {
     pub(crate) instances: Vec<ListedInstance>,
 }
 
-/// One host's announcement of a service, as the cluster remembers it.
+/// A service instance and its last recorded health, as listed in the rollout overview.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ListedInstance {
@@ -54,7 +54,7 @@ pub(crate) struct ListedOut {
     pub(crate) cause: OutCause,
 }
 
-/// A reboot in the queue.
+/// A host's request to reboot, while it waits in the queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ListedReboot {
@@ -90,7 +90,7 @@ pub(crate) struct ListedRollout {
     pub(crate) last_change: Option<ListedChange>,
 }
 
-/// The failure that halts a rollout.
+/// A rollout's halt and the failure that caused it, as the API reports them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ListedHalt {
@@ -107,9 +107,9 @@ pub(crate) struct ListedHalt {
     pub(crate) is_output_withheld: bool,
     #[serde(default)]
     pub(crate) is_proven: bool,
-    /// Whether the failure is blamed on a new or edited hook file, because the same values work
-    /// with a different hook file. If so, the halt applies only to hosts that have the failed file,
-    /// or a file suspected of the same mistake.
+    /// Whether the failure is blamed on a new or edited hook file rather than on the keys. If so,
+    /// the halt blocks only the hosts that have the same hook file, or a file suspected of the same
+    /// mistake.
     #[serde(default)]
     pub(crate) is_of_file: bool,
     /// The `etcdctl` command that ends the halt, for display in the web console.
@@ -120,8 +120,8 @@ pub(crate) struct ListedHalt {
     pub(crate) suspects: Option<Vec<Suspect>>,
 }
 
-/// A host's status in a rollout. `phase` is the host's progress with one version of the keys.
-/// `index` is that version's store index, and `state` is its digest.
+/// A host's status in a rollout. `index` (a store index) and `state` (a digest) identify the
+/// version of the keys to which `phase` refers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ListedHost {
@@ -134,7 +134,8 @@ pub(crate) struct ListedHost {
     pub(crate) reason: Option<String>,
     pub(crate) recursive: bool,
     pub(crate) waits_for: Option<Obstacle>,
-    /// The exact cause of the wait, from cluster version 6 on.
+    /// The reason why the host is waiting, in more detail than `waits_for`. Set only from cluster
+    /// version 6 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) blocker: Option<ListedBlocker>,
     /// The reason why the rollout continues although this host has failed.
@@ -157,7 +158,8 @@ pub(crate) struct ListedHost {
     pub(crate) is_proven: bool,
     #[serde(default)]
     pub(crate) has_never_passed: bool,
-    /// The revision of the last confirmation request ([`ListedRollout::probe`]) that the host has answered.
+    /// The revision of the latest request to reread the hook file and keys
+    /// ([`ListedRollout::probe`]) that this host has carried out.
     #[serde(default)]
     pub(crate) confirmed: u64,
     /// The digest of the host's hook file.

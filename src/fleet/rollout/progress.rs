@@ -17,7 +17,8 @@ pub(crate) struct KeyScope {
     pub(crate) recursive: bool,
 }
 
-/// The progress of a state hook. Each index (a revision in v3) identifies a consistent snapshot of the hook's keys.
+/// The progress of a state hook in applying its keys. Progress is measured in v2 indexes or v3
+/// revisions, each of which identifies one version of those keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct HookProgress {
@@ -25,7 +26,8 @@ pub(crate) struct HookProgress {
     pub(crate) scope: KeyScope,
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) has_rollout: bool,
-    /// The index up to which the hook has rendered all changes, and successfully run its command and `verify`.
+    /// The store index up to which all key changes are applied: the files are rendered, and the
+    /// command and `verify` have succeeded.
     pub(crate) applied: u64,
     /// The store index of the keys that the hook is currently applying.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,7 +53,7 @@ pub(crate) struct HookProgress {
 pub(crate) struct HookFailure {
     /// The store index at which the keys were read for the first failed attempt.
     pub(crate) first_index: u64,
-    /// The highest store index at which the hook is known to fail with its keys.
+    /// The highest store index at which the hook is known to be still failing.
     pub(crate) index: u64,
     /// The failed step and its result. This text is stored in the Raft log, so it excludes command
     /// output and key values.
@@ -61,7 +63,7 @@ pub(crate) struct HookFailure {
 }
 
 impl KeyScope {
-    /// Returns whether the hook sees the changes of a key.
+    /// Returns whether a change to `key` in the keyspace `api` triggers the hook.
     pub(crate) fn watches(&self, api: Api, key: &str) -> bool {
         let covers = |watched: &String| {
             let Some(rest) = key.strip_prefix(watched.trim_end_matches('/')) else {
@@ -75,7 +77,7 @@ impl KeyScope {
         self.api == api && self.keys.iter().any(covers)
     }
 
-    /// Returns whether the hook sees the changes of any key at or below a prefix.
+    /// Returns whether the hook watches any key at or below `prefix`.
     pub(crate) fn overlaps(&self, api: Api, prefix: &str) -> bool {
         let directory = format!("{}/", prefix.trim_end_matches('/'));
         let has_key_below =

@@ -1,8 +1,9 @@
-//! The value of CoreOS's reboot lock, as locksmith reads and writes it.
+//! The JSON value of the reboot lock, in the format of locksmith (CoreOS's reboot manager).
 
 use serde::{Deserialize, Serialize};
 
-/// The key directory that holds the reboot lock, the descriptions of its holders, and locksmith's other lock groups.
+/// The v2 directory that holds the reboot lock and a `Note` about each of its holders. locksmith
+/// also keeps its other locks here.
 pub(crate) const DIRECTORY: &str = "/coreos.com/updateengine/rebootlock";
 
 /// A description of a host that holds the reboot lock. This is an extension that locksmith does not write.
@@ -31,7 +32,8 @@ pub(crate) struct Semaphore {
     #[serde(rename = "semaphore")]
     free: i64,
     pub(crate) max: i64,
-    /// Machine ids, sorted for locksmith's binary search; `null` in a new lock.
+    /// The machine ids of the lock's holders; `null` in a new lock. They are sorted, because
+    /// locksmith uses binary search on them.
     holders: Option<Vec<String>>,
 }
 

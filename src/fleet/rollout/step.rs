@@ -96,7 +96,8 @@ pub(crate) enum RolloutStep {
         reason: String,
         is_new: bool,
     },
-    /// Reports that the host cannot start the change, which ends its turn without a halt. Needs cluster version 5.
+    /// Reports that the host cannot start the change. This ends the host's turn, but does not halt
+    /// the rollout. Needs cluster version 5.
     Unable { view: View, reason: String },
     /// Unregisters the host from the rollout.
     Leave,
@@ -135,14 +136,15 @@ pub(crate) struct Request {
     pub(crate) at_once: u32,
     pub(crate) recursive: bool,
     pub(crate) step: RolloutStep,
-    /// The hook's details, which 0.2.0 agents do not send. The JSON field is named `facts`, because
-    /// the same object has the `hook` field of [`Group`].
+    /// The description of the hook and its host. Hosts on release 0.2.0 do not send it. It is named
+    /// `facts` in JSON, where `hook` is already taken by the hook's name.
     #[serde(rename = "facts", default, skip_serializing_if = "Option::is_none")]
     pub(crate) hook: Option<HookFacts>,
 }
 
 impl Request {
-    /// Returns whether the host is waiting for the response before it rolls back.
+    /// Returns whether the request reports a failure that the host is about to roll back. The
+    /// rollback waits for the response.
     pub(crate) fn is_urgent(&self) -> bool {
         matches!(self.step, RolloutStep::Failed { phase, .. } if phase == Phase::RollingBack)
     }
@@ -157,13 +159,15 @@ pub(crate) struct HostStep {
     pub(crate) request: Request,
 }
 
-/// An operator's request to resume a halted rollout, or to release a host's turn.
+/// An operator's request to resume a halted rollout, or to revoke a host's turn (`etcdctl rollout
+/// release`).
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Order {
     #[serde(flatten)]
     pub(crate) group: Group,
     pub(crate) host: Option<String>,
-    /// The last fleet revision that the sender has seen. Defaults to the current revision.
+    /// The latest revision of the rollout and drain records that the sender has seen. Defaults to
+    /// their current revision.
     pub(crate) seen: Option<u64>,
 }
 
@@ -175,13 +179,14 @@ pub(crate) enum Cause {
     Reboot,
 }
 
-/// A request that begins a drain if `reason` is set, and ends it otherwise.
+/// A request to begin a drain or, if `reason` is `None`, to end it.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct DrainOrder {
     pub(crate) cause: Cause,
     pub(crate) reason: Option<String>,
-    /// The parameters for queueing a reboot. If `reason` is `None`, the reboot leaves the queue. Needs cluster version 5.
+    /// Set if the drain is for a reboot that goes through the cluster's queue, which needs cluster
+    /// version 5. With a `reason`, the host joins the queue. Without one, it leaves the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) queue: Option<RebootQueueing>,
     /// The latest revision of the rollout and drain records that the sender has seen. Defaults to
@@ -192,16 +197,19 @@ pub(crate) struct DrainOrder {
 /// The cluster's response to a rollout, drain or reboot request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Response {
-    /// The current fleet revision, which the sender passes as `seen` in its next request.
+    /// The current revision of the rollout and drain records. The requester passes it as `seen` in
+    /// its next request.
     pub(crate) revision: u64,
     pub(crate) verdict: Verdict,
-    /// The sender's queue status. `None` below cluster version 5, and for 0.2.0 agents.
+    /// The sender's status in the rollout queue. `None` below cluster version 5, or if the sender
+    /// runs release 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) news: Option<QueueStatus>,
-    /// The exact reason for a wait. `verdict` holds only an approximation, which older clients
-    /// understand.
+    /// The exact reason why the sender must wait. `verdict` gives only an approximate reason, in a
+    /// form that older clients understand.
     ///
-    /// For an accepted drain or override, this field instead warns about the resulting outage.
+    /// If a drain or override was accepted although it causes an outage, this field describes the
+    /// outage instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) blocker: Option<ListedBlocker>,
 }
@@ -243,14 +251,16 @@ pub(crate) enum Obstacle {
     },
     /// The named `host` is ahead of the requester in the queue.
     Precedence { host: String },
-    /// The hook is recursive on `host` but not on the requester, so the two see different keys.
+    /// The hook watches its key recursively on `host`, but not on the requesting host, so the two
+    /// hosts see different keys.
     Recursive { host: String },
     /// The requesting host is drained for a reboot.
     Rebooting,
-    /// The requester must wait, because `host` is out of service and the `at-once` limit is
-    /// reached. `host` is the requester itself if another of its hooks is running.
+    /// The `at-once` limit is reached, because `host` is out of service. `host` can be the
+    /// requesting host itself, if another hook is running there.
     Out { host: String, cause: OutCause },
-    /// The requester has the last announced instance of `service`, and must wait for the instance on `host` to return.
+    /// The requester runs the last announced instance of `service`. It must wait until the instance
+    /// on `host` is back in service.
     #[serde(rename = "last-instance")]
     LastInstance {
         service: String,
@@ -288,7 +298,8 @@ impl Obstacle {
         }
     }
 
-    /// Converts this obstacle to the closest variant that a 0.2.0 agent can parse. `own` is that agent's host name.
+    /// Converts this obstacle to the closest variant that a host running oxetcd 0.2.0 can parse.
+    /// `own` is that host's name.
     pub(crate) fn into_released(self, own: &str) -> Self {
         if !matches!(
             self,

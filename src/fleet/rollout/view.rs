@@ -4,7 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Api;
 
-/// The identity of a rollout: hosts whose hooks have the same name and key take turns.
+/// The identifier of a rollout. Hosts take part in the same rollout if their hooks have the same
+/// name and key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Group {
     pub(crate) api: Api,
@@ -19,12 +20,14 @@ impl Group {
     }
 }
 
-/// A version of a hook's keys, identified by digests of what one host read and rendered.
+/// A version of a hook's keys as one host saw it, identified by digests of the values and of the
+/// rendered files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct View {
     /// The store index at which the keys were read. Hosts may read identical values at different indices.
     pub(crate) index: u64,
-    /// Two digests: one of the keys and values, and one that also covers directories. See [`View::to_state`].
+    /// Two digests joined by `+`. The first covers the keys and their values, and the second also
+    /// covers directories.
     pub(crate) state: String,
     /// The digest of the rendered files, which may differ between hosts.
     pub(crate) content: String,
@@ -34,8 +37,10 @@ pub(crate) struct View {
     pub(crate) gap: Option<Gap>,
 }
 
-/// The part of a hook's keys that a host lacks permission to read or watch. The host's digest then
-/// differs from that of other hosts, and must not be mistaken for a newer version of the keys.
+/// The part of a hook's keys that a host may not read or watch.
+///
+/// Such a host computes a different digest of the keys than other hosts do. Reporting the gap keeps
+/// the cluster from mistaking that digest for a new change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Gap {
@@ -43,7 +48,8 @@ pub(crate) enum Gap {
     Key,
     /// Some or all of the keys below the watched key are unreadable.
     Below,
-    /// The host has read keys that it cannot watch, so it would not notice their deletion.
+    /// The host has read some keys, but lacks permission to watch them. It would not notice their
+    /// deletion.
     Stale,
 }
 
@@ -62,20 +68,22 @@ impl View {
         }
     }
 
-    /// Builds [`View::state`] from two digests: `values` covers the keys that have values, and
-    /// `listing` also covers directories. Both are truncated, because a stored digest may have at
-    /// most 64 bytes.
+    /// Builds [`View::state`] by joining two digests of the watched keys. `values` ignores
+    /// directories, and `listing` includes them. Both are truncated to fit the limit of 64 bytes.
     pub(crate) fn to_state(values: &str, listing: &str) -> String {
         format!("{values:.32}+{listing:.31}")
     }
 
-    /// Returns whether both views have the same keys and values. Empty directories are ignored: hosts may disagree
-    /// about them, because writing a hidden v2 key creates directories without an event.
+    /// Returns whether both versions have the same keys and values.
+    ///
+    /// Ignores empty directories, because hosts may disagree about them. Writing a hidden v2 key
+    /// creates its parent directories without a watch event.
     pub(crate) fn has_values_of(&self, other: &Self) -> bool {
         self.state.split('+').next() == other.state.split('+').next()
     }
 
-    /// Returns whether both views have the same values and render the same files.
+    /// Returns whether both versions of the keys have the same values, and produce the same
+    /// rendered files.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         self.has_values_of(other) && self.content == other.content
     }

@@ -11,14 +11,16 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, View};
 
-/// The idle time after which a rollout ends even though some hosts (e.g. with a stopped hook) never requested the change.
+/// The idle time after which a rollout ends without the hosts that never requested a turn, for
+/// example because their hook is stopped.
 const QUIET_LIMIT: Duration = Duration::from_secs(60);
 
-/// How long a host whose drain has ended may still count towards the `at-once` limit of unavailable
-/// hosts. After this time, a service that is still down is treated as an ordinary failure.
+/// The maximum time after a drain has ended for which the host still occupies one of the `at-once`
+/// slots. After that, a service that is still down is treated as an ordinary failure.
 const RETURN_LIMIT: Duration = Duration::from_secs(15);
 
-/// Finishes completed rollouts, and marks hosts that have returned from a drain as back in service.
+/// Marks each rollout that has completed as finished. Also marks hosts that have returned from a
+/// drain as back in service.
 pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -33,8 +35,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             state.rollouts.insert(group.clone(), finished);
         }
 
-        // Clear the failed command's output, because it may contain secrets. Only halts from
-        // cluster version 5 still have that output.
+        // Remove the command output from a halt that has ended, because the output may contain
+        // secrets. Only halts that were recorded at cluster version 5 contain output.
         let has_output = rollout
             .ended_halt
             .as_ref()
@@ -118,8 +120,8 @@ fn finish_rollout(
     Some(finished)
 }
 
-/// Returns whether the rollout must wait for `host`. It skips hosts that are dead or faulty, and
-/// hosts that an operator has drained or told it to continue without.
+/// Returns whether the rollout must wait for `host` before it can complete. Returns false if the
+/// host is dead or faulty, or if an operator has drained it or released it from the rollout.
 pub(super) fn is_expected(state: &FleetState, host: &str, participant: &Participant) -> bool {
     let is_left_out =
         state.has_drain(host, Cause::Operator) || participant.priority == Priority::Released;
@@ -137,7 +139,8 @@ pub(super) fn is_expected(state: &FleetState, host: &str, participant: &Particip
 }
 
 /// Returns the version of the keys that every host has applied, ignoring hosts that the rollout
-/// does not wait for. Returns `None` if the hosts differ, or if a service is down on all of them.
+/// does not wait for. Returns `None` if the hosts have applied different versions, or if every host
+/// has a service down.
 fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'a View> {
     let expected = || {
         rollout
@@ -156,7 +159,8 @@ fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'
     is_common.then_some(view)
 }
 
-/// Returns the version of the keys being rolled out, once a first host has applied it successfully.
+/// Returns the version of the keys that is being rolled out. Returns `None` until a host has
+/// applied it successfully.
 fn find_rolled_values(rollout: &Rollout) -> Option<&View> {
     if let RolloutState::Rolling { passed, .. } = &rollout.state {
         Some(passed)

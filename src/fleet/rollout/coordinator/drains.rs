@@ -15,7 +15,8 @@ pub(super) struct Drain<'a> {
     pub(super) seen: u64,
     /// Whether the sender is trusted to make other hosts' turns and reboots wait for this drain.
     pub(super) is_trusted: bool,
-    /// Whether the operator has forced the drain, even if it causes an outage.
+    /// Whether the operator has forced the drain. A forced drain proceeds even if it causes an
+    /// outage.
     pub(super) is_forced: bool,
 }
 
@@ -36,8 +37,8 @@ pub(super) fn set_drain(
         _ if !begins => Answer::accepted(),
         Cause::Operator => Queue::new(state, &|directory| evidence.list_keys(directory))
             .check_drain(host, drain.is_forced),
-        // Run the safety checks for the reboot, but do not leave the reboot queued. Only hosts that
-        // run release 0.2.0 request a reboot this way, and they do not support queueing.
+        // Only hosts with release 0.2.0 request a reboot as a plain drain. Run the usual safety
+        // checks, then remove the request from the reboot queue, which those hosts do not support.
         Cause::Reboot => {
             let answer = admit_reboot(state, evidence, drain, true);
             state.update_host(host, |record| record.reboot = None);
@@ -129,7 +130,8 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     let was_drained = state.has_drain(host, cause);
     let is_drained = drain.reason.is_some();
 
-    // Bump the revision even if nothing changes, so that a delayed earlier request cannot reverse this request.
+    // Bump the revision even if the drain state stays the same. An older request that arrives late
+    // is then recognized as outdated, and cannot undo this one.
     state.drained = revision;
     state.update_host(host, |record| {
         record.drains.remove(&cause);
@@ -155,9 +157,9 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     }
 
     state.update_host(host, |record| {
-        // Keep an operator's `rollout release` in effect when a reboot ends, or when the host
-        // reboots during an operator's drain. Otherwise other hosts would start waiting for this
-        // host again.
+        // After `rollout release`, other hosts no longer wait for this host. Do not make them wait
+        // again just because its reboot has ended, or because it reboots during an operator's
+        // drain.
         let is_released = record
             .absence
             .as_ref()

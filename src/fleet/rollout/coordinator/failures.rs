@@ -18,7 +18,6 @@ const SIMULTANEOUS_SECONDS: u64 = 30;
 /// The name of the hook step that waits for the host's services to be announced again.
 const RETURN_STEP: &str = "return";
 
-/// A host's report of a failed change.
 pub(super) struct FailureReport<'a> {
     pub(super) group: &'a Group,
     pub(super) host: &'a str,
@@ -31,8 +30,8 @@ pub(super) struct FailureReport<'a> {
 /// The numbers of failing and healthy instances of a service, on hosts that the change has not reached.
 #[derive(Default)]
 pub(super) struct PeerCount {
-    /// The number of instances that started failing at about the same time as the instance on the
-    /// changed host, or later.
+    /// The number of failing instances. It excludes those that were already failing well before the
+    /// changed host's instance failed.
     pub(super) failing: usize,
     pub(super) passing: usize,
 }
@@ -87,7 +86,8 @@ pub(super) fn record_failure(
     }
     report.reason.clone_into(&mut failure.reason);
 
-    // If a new hook's first run broke a live service, give this host priority, so that it is repaired before others change.
+    // Detect whether a new hook's first run broke a running service on this host. If so, the host
+    // gets the next turn, so that it is repaired before any other host changes.
     let is_first_victim = old.hook.is_new
         && phase == Phase::Failed
         && (old.has_turn() || old.priority == Priority::Canary)
@@ -112,7 +112,8 @@ pub(super) fn record_failure(
     rollout.participants.insert(host.to_owned(), participant);
 }
 
-/// Handles a service that stayed down after its host applied a change: halts the rollout, unless the host is to blame.
+/// Halts the rollout because a service has stayed down after `host` applied a change. Does not halt
+/// if the failure is blamed on the host rather than on the change.
 pub(super) fn record_lost_service(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -128,9 +129,9 @@ pub(super) fn record_lost_service(
         return;
     };
 
-    // Check whether the host's turn left the values unchanged. If so, the turn must have applied a
-    // local edit of the hook, and that edit is blamed. Without this check, the turn would look like
-    // a failed return to values that worked earlier.
+    // A failure with known-good values usually means that the host was returning to older values.
+    // But if all hosts still run the newest known-good values, no key has changed. The turn must
+    // then have applied a local edit of the hook, so blame that edit.
     let has_same_values = rollout
         .known_good
         .first()
@@ -151,9 +152,10 @@ pub(super) fn record_lost_service(
     act_on_blame(rollout, blame, halt);
 }
 
-/// Counts the service's failing and healthy instances on other hosts. The counts show whether the
-/// failure at Unix time `since` also hit hosts without the change. Skips instances that a change or
-/// a drain may have affected.
+/// Counts the service's failing and healthy instances on other hosts, to tell a bad change from an
+/// unrelated outage. `since` is the Unix time at which the instance on `host` failed.
+///
+/// Skips instances that a change or a drain may have affected.
 pub(super) fn count_failing_peers(
     state: &FleetState,
     group: &Group,
@@ -223,8 +225,8 @@ fn may_have_harmed(participant: &Participant, peer: &Member<'_>) -> bool {
     let has_failed_turn =
         participant.state.failure().is_some() && participant.set_aside() != Some(SetAside::WasDown);
 
-    // Also suspect the hook if the instance's current failure started after the change began. This
-    // applies even to an instance that was already down once before the turn.
+    // Also suspect the hook if the instance's current failure started after the change began,
+    // regardless of any failure before the turn.
     let has_failed_anew = (participant.has_turn() || participant.state.failure().is_some())
         && participant.has_failed_since_change(peer.key, peer.instance);
 
@@ -249,8 +251,9 @@ fn assign_blame(
         .others(host)
         .any(|(_, other)| other.has_passed_with(view));
     if participant.hook.is_new && runs_elsewhere {
-        // If this host is rolling back a service that was working, continue the rollout without the
-        // host. This keeps the host from retrying forever, and restarting the service each time.
+        // The values work on other hosts, so do not halt the rollout. If this host had a working
+        // service and is rolling back, exclude the host from the rollout. It would otherwise retry
+        // forever, and restart that service each time.
         let has_live_service = participant
             .state
             .turn()
@@ -263,17 +266,17 @@ fn assign_blame(
         };
     }
 
-    // Check whether an unrelated outage explains the failure. Skip this if a template or its
-    // `check` rejected the values, because neither depends on the health of a service.
+    // Check whether the failure is due to an outage that is unrelated to the change. Skip this if
+    // rendering or a `check` failed, because an outage cannot cause those failures.
     if let Some(turn) = participant.state.turn()
         && phase != Phase::Rejected
     {
         let was_down = match turn.availability {
             Availability::Up => false,
             Availability::Degraded => report.facts.was_failing == Some(true),
-            // Do not count the host as down if the hook's `verify` passed before the change.
-            // Although all announced services were down, that result shows that the hook manages a
-            // different service, which was working.
+            // All announced services were down before the change. If the hook's `verify` passed
+            // anyway, the hook must manage some other service that was working. Do not count the
+            // host as down in that case.
             Availability::Down => report.facts.was_failing != Some(false),
         };
         let is_excused = was_down || fails_only_from_other_hooks(state, participant, report);

@@ -8,16 +8,17 @@ use crate::fleet::rollout::state::{
 use crate::fleet::rollout::{ListedHalt, Obstacle, Phase, View};
 
 impl Rollout {
-    /// Returns the halt, if any, that forbids an unregistered client to apply `view`. Registered
-    /// hosts use [`Self::find_prohibition`], which allows more exceptions.
+    /// Returns the halt, if any, that forbids `host` to apply `view`. This is for clients, such as
+    /// CI, which are not registered in the rollout. For registered hosts, use
+    /// [`Self::find_prohibition`], which allows more exceptions.
     pub(crate) fn find_halt(&self, host: &str, view: &View) -> Option<Obstacle> {
         self.halts()
             .find(|halt| halt.blocks(view) && !halt.exempts(host, view))
             .map(to_obstacle)
     }
 
-    /// Returns why the participant may not apply its requested keys: a halt, or a `recursive` setting that differs
-    /// between hosts.
+    /// Returns why `host` may not apply the version of the keys that it has requested. Either a
+    /// halt blocks that version, or the hosts' `recursive` settings differ.
     pub(super) fn find_prohibition(
         &self,
         host: &str,
@@ -28,8 +29,8 @@ impl Rollout {
         let wanted = request.wanted.as_ref()?;
         let hook = &participant.hook;
 
-        // Ignore halts for a host that is retrying values that already failed on it, because it has
-        // nothing to roll back to.
+        // Allow a retry despite a halt. A host retries only if it cannot roll back, so retrying is
+        // its only way to recover.
         let is_released = participant.priority == Priority::Released && !hook.is_new;
         if request.is_retry && !is_released {
             return None;
@@ -78,8 +79,8 @@ impl Rollout {
         is_last_good || is_idle && self.is_known_good(wanted) && is_running()
     }
 
-    /// Returns the last good version of the keys, for a new host to use during a halt. Returns
-    /// `None` if the host is not new.
+    /// Returns the last good version of the keys, which a newly added host applies while the
+    /// rollout is halted. Returns `None` for other hosts, or if there is no halt.
     pub(crate) fn find_last_good(&self, participant: &Participant) -> Option<&View> {
         if !participant.hook.is_new {
             return None;
@@ -95,7 +96,7 @@ impl Rollout {
             .filter(is_not_halted)
             .max_by_key(|view| view.index);
         if running.is_none() && halt.cause == HaltKind::LostService {
-            // The bad values have reached every host, so fall back on those from before the rollout.
+            // No host still runs good values, so use the last good values from before the rollout.
             return self.known_good.iter().find(is_not_halted);
         }
         running
@@ -121,11 +122,12 @@ impl Rollout {
         let failed = self.participants.get(host);
         let hook = failed.map(|failed| failed.hook.clone()).unwrap_or_default();
 
-        // If the hook file may be at fault, also suspect the other hosts' hook files that have not
-        // run yet. Comparing digests is not enough, because host-specific paths can give the same
-        // bad edit a different digest on each host.
+        // If a new or edited hook file may have caused the failure, also suspect the new or edited
+        // hook files on other hosts. Do not require equal digests, because the files may contain
+        // host-specific paths.
         let suspect_files = match self.active_halt() {
-            // Keep the earlier list after a retry, so that files corrected in the meantime do not become suspects.
+            // Keep the earlier suspects if the same hook file failed again on this host. A new list
+            // would include files that have been corrected since.
             Some(earlier) if earlier.host == host && earlier.hook.file == hook.file => {
                 earlier.suspect_files.clone()
             }
@@ -147,8 +149,9 @@ impl Rollout {
         }
     }
 
-    /// Builds the halt record for a service (`key`) that went down after `host` applied the key
-    /// version `view`. The caller fills in `revision` and `cause`.
+    /// Builds the halt record for the service announced at `key`, which went down after `host` had
+    /// applied a change. `view` is the applied version of the keys. The caller fills in `revision`
+    /// and `cause`.
     pub(super) fn describe_loss(&self, host: &str, view: &View, key: &str, time: u64) -> Halt {
         let reason = format!("/{key} went down after the host had passed");
         Halt {
@@ -204,9 +207,11 @@ impl Rollout {
         self.halt(new);
     }
 
-    /// Halts the rollout only for hosts whose hook file is the one that failed, or is new and
-    /// untried. Called when a new hook fails with values that work on other hosts, which suggests a
-    /// mistake in the hook file.
+    /// Halts the rollout for a suspected mistake in a new hook file. Called when a new hook fails
+    /// with values that work on other hosts.
+    ///
+    /// The halt blocks only the hosts that have the same hook file, or another new hook file that
+    /// has not run yet.
     pub(super) fn halt_first_files(&mut self, halt: Halt) {
         let are_values_halted = self.active_halt().is_some_and(|active| !active.is_of_file);
         if halt.suspect_files.is_empty() || are_values_halted {
@@ -219,9 +224,11 @@ impl Rollout {
         });
     }
 
-    /// Re-evaluates the halt after `host` has successfully applied `view`. If `view` has the values
-    /// that failed before, the halt may end, or may be narrowed to the hook files that could have
-    /// caused the failure. `before` is the host's previous record.
+    /// Re-evaluates the halt after `host` has successfully applied `view`, a version of the keys.
+    /// `before` is the host's previous record.
+    ///
+    /// If the values that caused the halt have now succeeded, the halt may end. It may also remain
+    /// only for hosts whose hook file could have caused the failure.
     pub(super) fn reconsider_halt(&mut self, host: &str, before: &Participant, view: &View) {
         let Some(mut halt) = self
             .active_halt()
@@ -232,8 +239,9 @@ impl Rollout {
         };
 
         if halt.host != host {
-            // End the halt if it came from a hook's first run on another host. The same values have
-            // now succeeded on `host`, so they are not at fault.
+            // Another host caused the halt, but the same values have now succeeded on `host`. End
+            // the halt if the other host's hook had never succeeded, because the fault then lies
+            // with that host.
             if halt.hook.is_new && !halt.is_of_file {
                 self.end_halt();
             }
@@ -248,9 +256,9 @@ impl Rollout {
             return;
         }
 
-        // If the host recovered by reverting its hook file, no edit of that file is known to work.
-        // Mark the edited hook files of all other hosts as suspect, so that the halt still applies
-        // to them.
+        // If the host recovered by reverting an edit of its hook file, that edit may have caused
+        // the halt. Other hosts with an edited hook file may have the same mistake, so mark their
+        // files as suspect, which keeps those hosts halted.
         let was_reverted =
             before.passed_file == before.hook.file || halt.cause == HaltKind::LostService;
         if was_reverted && !halt.is_of_file {
@@ -265,9 +273,9 @@ impl Rollout {
                 ..halt
             });
         } else if halt.view.state != view.state {
-            // The host has now succeeded with the same values, and only the directories in the key
-            // tree differ. The old directories thus caused the failure, so keep the halt for
-            // lagging hosts that still see them.
+            // The failed host has now succeeded with the same values but different v2 directories,
+            // so the old directories caused the failure. Keep the halt, to block lagging hosts that
+            // still see the old directories.
             let fixed_at = (view.index > halt.view.index).then_some(view.index);
             self.halt(Halt { fixed_at, ..halt });
         } else {
@@ -319,9 +327,10 @@ impl Rollout {
         }
     }
 
-    /// Returns a new halt if another host's service went down after applying the values of
-    /// `refuted`. `refuted` is a halt that is ending, because the host that caused it has since
-    /// succeeded.
+    /// Returns a halt to replace `refuted`, if the same values have taken a service down on another
+    /// host.
+    ///
+    /// `refuted` is a halt that is about to end, because its failed host has since succeeded.
     fn find_lost_service(&self, refuted: &Halt) -> Option<Halt> {
         // If the host that caused the halt has succeeded with different files, those files are a fix. Do not halt again,
         // because the hosts that are down need that fix too.
@@ -350,9 +359,10 @@ impl Rollout {
         })
     }
 
-    /// Returns whether `host` must wait for the failed host to end `halt`, because their hooks
-    /// watch different keys. Digests of different keys cannot show whether `host` has the bad
-    /// values.
+    /// Returns whether `host` watches different keys than the host that caused the active `halt`.
+    ///
+    /// The two hosts' digests cannot be compared then, so it is unknown whether `host` has the bad
+    /// values. It must wait until the failed host sees a fix.
     fn has_other_keys(&self, halt: &Halt, host: &str, hook: &HookSettings) -> bool {
         let can_be_ended = halt.fixed_at.is_none()
             && halt.host != host
@@ -360,8 +370,11 @@ impl Rollout {
         can_be_ended && halt.hook.keys != hook.keys
     }
 
-    /// Returns another host that sees different keys because its hook is recursive while `hook` is
-    /// not. Returns `None` if any host with a recursive hook sees the same keys as `view`.
+    /// Detects hosts of one rollout that disagree on the `recursive` setting. If `hook` is not
+    /// recursive, returns another host whose hook is.
+    ///
+    /// Returns `None` if the mismatch is harmless, because a recursive hook sees the same keys as
+    /// `view`.
     fn find_recursive_mismatch<'a>(
         &'a self,
         host: &'a str,
@@ -385,9 +398,8 @@ impl Rollout {
         files.into_iter().collect()
     }
 
-    /// Lists the hook file digests of the new hooks on all hosts other than `except`. A hook is
-    /// listed only if it is waiting for a turn, it has not failed, and its file has not succeeded
-    /// on any host.
+    /// Lists the digests of hook files that have not succeeded on any host yet. Considers only new
+    /// hooks that are waiting for a turn and have not failed. Skips the host `except`.
     fn list_untried_new_files(&self, except: &str) -> Vec<String> {
         let is_untried = |other: &Participant| {
             let needs_turn = other
@@ -414,7 +426,8 @@ impl Rollout {
             .any(|other| other.passed_file.is_some() && other.passed_file == hook.file)
     }
 
-    /// Returns whether any host has yet to apply a hook file that `halt` blames or suspects.
+    /// Returns whether any host has yet to apply the hook file that caused `halt`, or a hook file
+    /// that may contain the same mistake.
     fn is_file_pending(&self, halt: &Halt) -> bool {
         let is_pending = |other: &Participant| {
             other.state.phase() != Phase::Applied && halt.covers_file(&other.hook)

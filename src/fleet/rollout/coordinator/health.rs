@@ -14,8 +14,7 @@ use crate::fleet::rollout::{Change, RebootRequest};
 /// time, the stop counts as part of a restart.
 const STOP_GRACE: Duration = Duration::from_secs(7);
 
-/// How long a host may send no report before its instances announced with `--ephemeral` are
-/// forgotten.
+/// The time after a host's last report at which its `--ephemeral` service instances are forgotten.
 const EPHEMERAL_SILENCE: Duration = Duration::from_secs(10 * 60);
 
 /// Records the service instances listed in a request, so that they are known even if their host sends no reports.
@@ -95,8 +94,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     }
 }
 
-/// If the instance `key` is failing, adds it to the `disrupted` set of each hook that is applying
-/// or rolling back a change on `host`.
+/// Records that the instance `key` went down during a change, if it is failing. This is noted for
+/// each hook on `host` that is applying or rolling back a change.
 fn note_disruption(state: &mut FleetState, host: &str, key: &str) {
     let is_failing = state
         .instance(host, key)
@@ -113,8 +112,8 @@ fn note_disruption(state: &mut FleetState, host: &str, key: &str) {
 }
 
 fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
-    // Detect the coordinator's first run. An upgraded cluster has `is_migrating` set, whereas a
-    // cluster without earlier records is at revision 1.
+    // Check whether the coordinator is running for the first time: either the cluster was just
+    // upgraded (`is_migrating`), or the records have never been written (revision 1).
     let is_first_observation = state.is_migrating || state.revision == 1;
 
     for (host, report) in evidence.observed.hosts {
@@ -184,8 +183,8 @@ fn remember(state: &mut FleetState, host: &str, key: &str, instance: ServiceInst
 fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
     let is_silent = match evidence.observed.hosts.get(host) {
         Some(report) => report.is_silent(),
-        // Count a host without a report as silent if the replicated records show that it used to
-        // report. The reports themselves are lost when all members restart.
+        // There is no report, for example because reports are lost when all members restart. Count
+        // the host as silent if the replicated records show that it used to report.
         None => state
             .instances_of(host)
             .any(|(_, instance)| instance.is_reported),
@@ -201,7 +200,8 @@ fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) 
     }
     state.update_host(host, |record| record.is_silent = is_silent);
 
-    // Take a dead host out of the queue at once. If it is alive after all, it asks again.
+    // Take a host that has stopped reporting out of the queue, so that it blocks no other host. If
+    // the host is still running, it will repeat its request.
     if is_silent {
         state.update_host(host, |record| record.reboot = None);
         state.update_hooks(host, None, Participant::suspend_request);
@@ -335,7 +335,8 @@ fn rate(
     }
 }
 
-/// Returns whether any live host reports that it announces `key`. Hosts that fail over to each other may share a key.
+/// Returns whether any host that still sends reports claims to announce `key`. Several hosts may
+/// use one key, such as the key of a primary that fails over between them.
 fn is_claimed_elsewhere(evidence: &Evidence<'_>, key: &str) -> bool {
     let claims = |report: &ObservedHost| {
         report

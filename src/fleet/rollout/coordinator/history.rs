@@ -20,11 +20,11 @@ pub(crate) trait ChangeHistory {
     fn check_undo(&self, id: u64) -> Result<(), UndoObjection>;
 }
 
-/// The reason why a change is not undone. Messages print the text after the word "because".
+/// The reason why a change cannot be undone, worded to complete a sentence that ends in "because".
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UndoObjection(pub(crate) &'static str);
 
-/// A change of keys in the history.
+/// A history entry that modified keys, such as an apply, an undo or an ordinary write.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyChange {
     pub(crate) id: u64,

@@ -21,8 +21,8 @@ pub(crate) struct ReportedHooks {
     pub(crate) hooks: BTreeMap<Group, ReportedHook>,
     /// The status of the host's `hooks-from` source, which loads hook definitions from keys.
     pub(crate) source: Option<HookSource>,
-    /// Whether the host is authenticated and may read its `hooks-from` prefixes. If not, a change
-    /// is never undone just because this host rejects a hook definition.
+    /// Whether the host is authenticated and may read its `hooks-from` prefixes. Only then can its
+    /// rejection of a hook definition trigger an automatic undo.
     pub(crate) is_source_trusted: bool,
     /// The key that stores each hook's definition, by hook name. Hooks defined in local files have no entry.
     pub(crate) hook_keys: BTreeMap<String, String>,

@@ -1,4 +1,4 @@
-//! Conversion of the fleet records and the queue to their API representation.
+//! Converts the state of rollouts, drains and reboots into API responses.
 
 use std::collections::BTreeSet;
 

@@ -6,13 +6,13 @@
 //!
 //! 1. Record what the hosts report about their services (`health`, `redundancy`, `roles`, `watch`),
 //!    and note new key changes (`history`).
-//! 2. Execute the request. It is a hook's rollout step (`steps`, `failures`, `halts`), a drain
-//!    (`drains`) or an operator's command (`operator`, `pauses`).
-//! 3. Finish the completed rollouts and host absences (`completion`), and decide the outcome of
-//!    each change (`changes`).
+//! 2. Execute the request. It is a hook's turn request or result (`steps`, `failures`, `halts`), a
+//!    drain (`drains`) or an operator's command (`operator`, `pauses`).
+//! 3. Record which rollouts have finished and which hosts are back in service (`completion`), and
+//!    decide the outcome of each change (`changes`).
 //!
-//! The `queue` of waiting hosts is computed only from replicated records and announcements, so
-//! every member can tell a host why it waits.
+//! The `queue` of waiting hosts is computed only from replicated state, so any member can explain
+//! why a host is waiting.
 
 mod changes;
 mod completion;
@@ -52,7 +52,8 @@ use self::timers::Timers;
 use super::state::{FleetState, Health, Redundancy, RolloutState};
 use super::{Cause, Change, FleetRequest, Refusal, Response, StepOrigin};
 
-/// The longest expected gap between two decisions. A longer gap implies a cluster outage, and restarts all timers.
+/// The longest expected gap between two of the coordinator's decisions. A longer gap is treated as
+/// a cluster outage, and restarts all timers.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The leader's in-memory state for deciding rollouts, drains and reboots. It is not replicated, and is reset for each term.
@@ -67,16 +68,16 @@ pub(crate) struct Coordinator {
     has_fresh_reports: bool,
 }
 
-/// The result of a request or of a timer tick.
+/// The coordinator's result after it has handled a request or a timer tick.
 #[derive(Debug)]
 pub(crate) struct Decision {
-    /// The response to the request, without the sender's queue status (`news`). The response is
-    /// valid only once `state` is committed.
+    /// The response to the request, which is valid only once `state` is committed. Its `news`
+    /// field, the sender's queue status, is not filled in yet.
     pub(crate) response: Response,
     /// The updated records to commit, or `None` if nothing changed.
     pub(crate) state: Option<FleetState>,
-    /// The keys of the service instances that take over the traffic of another instance. They must
-    /// still be announced when `state` is committed.
+    /// The keys of the service instances that this decision relies on to take over traffic. They
+    /// must still be announced when `state` is committed.
     pub(crate) required_announcements: Vec<String>,
     /// The ID of a failed change to undo. The undo must be committed in the same log entry as
     /// `state`.
@@ -84,7 +85,8 @@ pub(crate) struct Decision {
 }
 
 impl Coordinator {
-    /// Decides `request`, or handles a timer tick if it is `None`. Must be called at least once a second.
+    /// Handles `request`, or a timer tick if `request` is `None`, and returns the response and the
+    /// records to commit. Must be called at least once a second.
     ///
     /// # Errors
     ///
@@ -272,7 +274,7 @@ fn carry_out_change(
         }
         Change::Reboot(request) => return drains::request_reboot(state, evidence, request),
 
-        // Carry out an operator's commands at once, because they need no place in the queue.
+        // Carry out an operator's commands at once. Unlike turns and reboots, they are not queued.
         Change::Resume { group, seen } => operator::resume(state, group, *seen)?,
         Change::Release { group, host, seen } => {
             state.participant(host, group).ok_or(Refusal::Unknown)?;
@@ -285,8 +287,8 @@ fn carry_out_change(
             state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?.probe = revision;
         }
 
-        // Ignore these requests, which only cluster version 5 needs. The coordinator itself detects
-        // which services a host has, and when they are back.
+        // Ignore these requests, which are left over from cluster version 5. From version 6 on, the
+        // coordinator detects by itself which services a host has, and when they are back up.
         Change::Return { .. } | Change::NoteServices { .. } => {}
     }
 

@@ -21,15 +21,15 @@ pub(crate) struct Observations<'a> {
     pub(crate) now: Duration,
     /// The time in seconds since 1970.
     pub(crate) unix_time: u64,
-    /// The latest report of each trusted host. Reports from other hosts must not influence
-    /// decisions.
+    /// The latest status report of each host, by host name. Reports that must not influence
+    /// decisions, such as those of revoked hosts, are left out.
     pub(crate) hosts: &'a BTreeMap<String, ObservedHost>,
-    /// A function that lists the keys with a TTL or a lease below a directory. The directory must end with a slash.
+    /// A function that lists the expiring keys (those with a TTL or a lease) in a directory. The
+    /// directory's path must end with a slash.
     pub(crate) list_announcements: &'a dyn Fn(&str) -> Vec<Announcement>,
     /// A function that takes an announced key, and finds a hook that watches the key but currently
     /// cannot apply changes.
     pub(crate) find_failing_follower: &'a dyn Fn(&str) -> Option<FollowerName>,
-    /// A function that returns whether a host holds the reboot lock.
     pub(crate) holds_reboot_lock: &'a dyn Fn(&str) -> bool,
     pub(crate) history: &'a dyn ChangeHistory,
     pub(crate) hook_reports: &'a HookReports,
@@ -50,7 +50,6 @@ pub(crate) struct ObservedHost {
     pub(crate) age: Duration,
     /// The host's service announcers, one per announced key.
     pub(crate) services: Vec<ObservedService>,
-    /// The names of the hooks whose process is not running.
     pub(crate) stopped_hooks: Vec<String>,
 }
 
@@ -61,11 +60,11 @@ pub(crate) struct ObservedService {
     pub(crate) state: AnnouncerState,
     /// The systemd unit that the announcer is bound to.
     pub(crate) unit: Option<String>,
-    /// The maximum time between two health check results.
-    /// Zero if there is no check, and `None` if the announcer is too old to report it.
+    /// The maximum time between two health check results. Zero if there is no check, and `None` if
+    /// the announcer's release does not report this value.
     pub(crate) check_period: Option<Duration>,
-    /// The announcer's `redundant` setting: whether other instances can replace this instance.
-    /// `None` lets the cluster infer it.
+    /// The announcer's `redundant` setting: whether other instances can replace this instance. If
+    /// `None`, the cluster detects redundancy itself.
     pub(crate) declared_redundant: Option<bool>,
     pub(crate) is_ephemeral: bool,
 }
@@ -75,8 +74,9 @@ pub(crate) struct ObservedService {
 pub(crate) enum AnnouncerState {
     #[default]
     Announced,
-    /// The key is written, but load balancers may not use it yet. The announcer is waiting for the
-    /// hooks that watch the key, or for its configured stop delay.
+    /// The key is written, but load balancers might not have picked it up yet. The announcer is
+    /// waiting for the hooks that watch the key to apply the write, or for `--stop-delay` to
+    /// elapse.
     Settling,
     /// The key is still announced, but the last health check failed.
     Suspect,
@@ -112,10 +112,12 @@ impl AnnouncerState {
 /// The deadline of each announced key in a directory.
 type Listing = Rc<BTreeMap<String, u64>>;
 
-/// The [`Observations`] for one decision, with a cache so that each directory of announcements is read only once.
+/// The [`Observations`] on which the leader bases one rollout decision. Caches the announced keys,
+/// so that each directory is read from the store only once.
 pub(super) struct Evidence<'a> {
     pub(super) observed: &'a Observations<'a>,
-    /// Whether the leader has the reports that it needs for granting a turn or a reboot.
+    /// Whether a new leader has finished waiting for the hosts' status reports. Until then, it
+    /// grants no turn or reboot.
     pub(super) has_fresh_reports: bool,
     listings: RefCell<BTreeMap<String, Listing>>,
 }

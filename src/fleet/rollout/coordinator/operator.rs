@@ -1,7 +1,7 @@
-//! The operator commands that end a halt or a wait.
+//! Carries out the operator commands that resume a halted rollout or unblock waiting hosts.
 //!
 //! The `seen` parameter is the revision of the rollout records that the operator last read. A
-//! command ignores anything that happened after that revision.
+//! command does not affect anything that happened after that revision.
 
 use super::observations::Evidence;
 use super::queue::{Answer, Queue};
@@ -11,7 +11,8 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, Phase, Refusal};
 
-/// Ends a rollout's halt, and lets the failed hosts that the rollout had skipped try again.
+/// Ends a rollout's halt. Also lets hosts retry if the rollout had continued without them after
+/// they failed.
 pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result<(), Refusal> {
     let rollout = state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?;
 
@@ -29,8 +30,11 @@ pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result
     Ok(())
 }
 
-/// Lets the fleet continue without `host`. Revokes its turn in the rollout `only` (or in all rollouts), cancels its
-/// queued reboot, and stops waiting for the host and its missing service instances to return.
+/// Lets the fleet continue without `host`:
+///
+/// - Revokes the host's turn in the rollout given by `only`, or in all rollouts if that is `None`.
+/// - Cancels the host's queued reboot.
+/// - Stops waiting for the host and its missing service instances to come back.
 pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, seen: u64) {
     let revision = state.next_revision();
     state.update_hooks(host, only, |participant| {
@@ -58,9 +62,9 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
         }
 
         for instance in record.instances.values_mut() {
-            // Keep tracking an instance whose service may still fail over to another host.
-            // Otherwise the failover would not be recorded, and this host would keep waiting for
-            // the instance to come back.
+            // Do not release the only instance of a service while this host is still changing or
+            // recovering. The service may yet fail over to another host. For a released instance
+            // that would go unnoticed, and this host would keep waiting for the instance to return.
             let may_be_taken_over =
                 is_at_work && instance.redundancy == Redundancy::Alone && !instance.had_peer;
             let is_missing = instance.health.is_remembered() && !instance.health.is_announced();
@@ -134,8 +138,8 @@ pub(super) fn override_wait(
     })
 }
 
-/// Returns the revision since which other hosts may have been waiting for this host, or `None` if
-/// it delays no host.
+/// Returns the fleet revision at which `participant` may have started to block other hosts, or
+/// `None` if it blocks none.
 fn find_start_of_delay(participant: &Participant) -> Option<u64> {
     if let Some(turn) = participant.state.turn() {
         return Some(turn.revision);

@@ -1,4 +1,5 @@
-//! Pausing of rollouts by an operator. Running turns finish, and new turns are granted only to revert a change.
+//! Lets an operator pause a rollout. During a pause, running turns may finish, but a host gets a
+//! new turn only to revert a change.
 
 use std::collections::BTreeSet;
 
@@ -50,9 +51,9 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
             // change.
             .filter(|undone| undone.undoes.is_none())
             .map(|undone| {
-                // Let the undo bypass the pause only on hosts that have applied every change made
-                // between the undone change and the undo. Any other host would pick up those
-                // changes along with the undo.
+                // Other changes may lie between the undone change and its undo. Let the undo bypass
+                // the pause only on hosts that already have those changes, so that no host picks
+                // them up along with the undo.
                 let between: Vec<_> = history
                     .list_changes(undone.id)
                     .filter(|other| other.id < change.id && is_watched(other))
@@ -73,8 +74,8 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
     }
 }
 
-/// Stops an undo from bypassing a rollout's pause if a watched key also has a change that the
-/// history did not record. Hosts would apply that change along with the undo.
+/// Revokes an undo's permission to bypass a rollout's pause if the watched keys also have a change
+/// that is not in the history. Hosts would otherwise apply that change too, despite the pause.
 pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
     for (group, rollout) in &state.rollouts.clone() {
         let Some(Pause {

@@ -81,8 +81,9 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
                 && member.instance.health.is_passing()
                 && has_peer(member, &members, Health::is_passing)
         };
-        // Detect a newly announced instance. The other instances must then pass new health checks,
-        // because only checks made while both are announced show that the service is redundant.
+        // Detect a newly announced instance, which invalidates the earlier health checks of the
+        // other instances. A check shows that the service is redundant only if it passes while
+        // another instance is announced too.
         let has_newcomer = members.iter().any(|member| {
             let is_new = matches!(
                 member.instance.redundancy,
@@ -111,9 +112,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             {
                 instance.health = Health::TakenOver;
             }
-            // Recompute `had_peer` once the service's other instances are gone. While it is true,
-            // another host's announcement does not count as a failover, so a stale value would hide
-            // a real failover.
+            // Recompute `had_peer` once the service's other instances are gone. The flag turns off
+            // failover detection for this instance, so it must not stay set without a peer.
             if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
@@ -133,9 +133,9 @@ pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: 
     state.update_host(host, |record| {
         for (key, instance) in &mut record.instances {
             if instance.health.is_announced() {
-                // Do not count another host's instance as a peer if it may have just replaced this
-                // instance as the primary. That is possible if this instance's check is already
-                // failing, or if the other instance has only just appeared.
+                // During a failover, the old and the new primary can both be announced briefly. Do
+                // not mistake that for redundancy. Suspect a failover if this instance is failing
+                // its health check, or has a check and was the service's only instance so far.
                 let may_be_demoted = !instance.health.is_passing()
                     || instance.has_check && instance.redundancy == Redundancy::Alone;
                 instance.had_peer =
@@ -145,7 +145,8 @@ pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: 
     });
 }
 
-/// Returns whether another host announces the same service as `key`. A stale key left by a dead primary does not count.
+/// Returns whether a host other than `host` announces the same service as `key`. Ignores the keys
+/// of unhealthy instances, such as the key of a dead database primary.
 fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key: &str) -> bool {
     let Some(service) = ServicePattern::of(key, host) else {
         return false;
@@ -165,8 +166,9 @@ fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key:
         .any(|other| service.has_instance(other) && is_live(other))
 }
 
-/// Returns whether `members` has a service instance that is on a different host than `member`, and
-/// whose health satisfies `is_wanted`.
+/// Returns whether `members` includes an instance on another host than `member`, with a health that
+/// satisfies `is_wanted`. An unauthenticated instance counts only if `member` is unauthenticated
+/// too.
 fn has_peer(member: &Member<'_>, members: &[Member<'_>], is_wanted: fn(Health) -> bool) -> bool {
     members.iter().any(|peer| {
         let may_count = !peer.instance.is_unproven || member.instance.is_unproven;
@@ -197,9 +199,9 @@ fn is_redundant(members: &[Member<'_>]) -> bool {
     is_declared || is_proven_on_two_hosts
 }
 
-/// Rates the evidence that this instance runs at the same time as another instance of its service.
-/// Returns `Checked` if it has passed a health check or renewed its key since the other instance
-/// appeared, and `Overlapping` if not.
+/// Returns `Checked` if this instance has passed a health check or renewed its key since another
+/// instance of its service appeared. That is evidence that both run at once. Returns `Overlapping`
+/// otherwise.
 fn rate_overlap(
     evidence: &Evidence<'_>,
     timers: &mut Timers,
@@ -219,8 +221,8 @@ fn rate_overlap(
         .and_then(|announcer| announcer.check_period)
         .unwrap_or(ASSUMED_CHECK_PERIOD);
 
-    // Count only the time up to the host's last report. The host may have died since then, in which
-    // case it could not report a failed check.
+    // Measure how long this instance has run alongside another, but only up to its host's last
+    // report. Later time proves nothing, because a dead host cannot report a failed health check.
     let reported_overlap = timers
         .elapsed(timer.clone())
         .saturating_sub(report.map_or(Duration::ZERO, |report| report.age));
@@ -236,7 +238,7 @@ fn rate_overlap(
     }
 }
 
-/// Returns whether an instance is out of service while another host announces that service.
+/// Returns whether the instance `member` is down while another host announces the same service.
 fn has_failed_over(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Member<'_>]) -> bool {
     let health = member.instance.health;
     if matches!(health, Health::Failed | Health::Silent | Health::Withdrawn) {
@@ -255,8 +257,8 @@ fn has_failed_over(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Memb
 
 /// Returns whether the instance is expected to come back after the turn or drain that took it down.
 ///
-/// It is expected back if it had been announced alongside another instance. That other instance is
-/// then a peer, not a successor that took over in a failover.
+/// This requires that a second instance was already announced before this one went down. An
+/// instance that appeared only afterwards may have replaced this one in a failover.
 fn must_return(state: &FleetState, member: &Member<'_>) -> bool {
     let is_absent = state
         .hosts

@@ -15,22 +15,25 @@ use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstan
 /// The maximum size of [`ServiceInstance::companions`], the services seen running alongside an instance.
 const COMPANIONS_MAX: usize = 16;
 
-/// One host's view of a service that runs on a single host at a time, such as a database primary.
-/// `host` holds the role, or may take it over.
+/// A service that runs on only one host at a time, such as a database primary, paired with a `host`
+/// that runs it or may take it over.
 pub(super) struct Role<'a> {
     pub(super) state: &'a FleetState,
     pub(super) host: &'a str,
-    /// The key under which `host` announces the single-host service.
+    /// The key under which `host` announces a service that runs on one host at a time, such as a
+    /// database's primary.
     pub(super) key: &'a str,
 }
 
-/// Updates the records that distinguish a service stopped by a promotion (replica to primary) from a failed service.
+/// Tracks which services stop when their host is promoted, for example from replica to primary, so
+/// that those stops are not mistaken for failures.
 pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     note_companions(state, evidence, timers);
     observe_regained_services(state, evidence, timers);
 }
 
-/// Records which services stay healthy on a host while it holds a single-host role, such as database primary.
+/// Records which other services stay healthy on a host while that host has an exclusive role, such
+/// as database primary.
 fn note_companions(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -61,9 +64,9 @@ fn note_companions(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut
     }
 }
 
-/// Resumes monitoring a service that a host gave up when it was promoted, once the service is
-/// healthy again. An example is the replica service of a database host that was temporarily the
-/// primary.
+/// Resumes monitoring the services that a promotion had stopped, once they are healthy again. For
+/// example, a database host stops its replica service when it becomes the primary, and may later
+/// become a replica again.
 fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -82,8 +85,9 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
                 state.update_hooks(host, Some(group), |participant| {
                     participant.former_roles.remove(key);
                     if let Some(Watch::Observing { keys }) = &mut participant.watch {
-                        // Stop monitoring the service that the host has handed over, such as the
-                        // primary. This lets a later promotion of the host be detected again.
+                        // The host is back in its old role, such as replica. Stop monitoring the
+                        // role that it has given up, such as primary, so that its next promotion is
+                        // detected as new.
                         keys.retain(|observed| health(observed).is_some_and(Health::is_remembered));
                         keys.push(key.clone());
                     }
@@ -93,8 +97,9 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
     }
 }
 
-/// Returns the time needed for a host to report fresh health checks. Until then, a replica that was
-/// promoted to primary may still appear as a healthy replica.
+/// Returns how long it takes until a host's report reflects a new round of health checks. An
+/// earlier report may be stale: for example, it may show a newly promoted primary as a healthy
+/// replica.
 fn proof_time(report: Option<&ObservedHost>) -> Duration {
     let report_age = report.map_or(Duration::ZERO, |report| report.age);
     longest_check_period(report) + REPORT_DELAY + report_age
@@ -117,8 +122,8 @@ impl Role<'_> {
             .any(|instance| instance.health == Health::TakenOver)
     }
 
-    /// Returns whether this single-host role, such as database primary, has lost its holder and has
-    /// no successor yet.
+    /// Returns whether this single-host service, such as a database primary, is down on its former
+    /// host and has not failed over yet.
     pub(super) fn is_vacant(&self) -> bool {
         let is_former_holder = |instance: &ServiceInstance| {
             instance.redundancy == Redundancy::Alone && !instance.health.is_passing()
@@ -126,9 +131,9 @@ impl Role<'_> {
         self.instances().next().is_some() && self.instances().all(is_former_holder)
     }
 
-    /// Returns whether the host may have stopped the instance `lost` in order to take over this
-    /// service, as when a replica becomes the primary. Returns false if any host has been seen to
-    /// run both services together.
+    /// Returns whether a promotion to this service, such as from replica to primary, could explain
+    /// why the host's instance `lost` stopped. It could, unless some host has been seen running
+    /// both services together.
     pub(super) fn may_replace(&self, lost: &str) -> bool {
         !self
             .instances()

@@ -1,5 +1,5 @@
-//! The nine rules of `docs/rollouts.md`. The simulation disables each rule in turn, to prove that its checks detect
-//! the violation.
+//! The nine safety rules of `docs/rollouts.md`. The simulation tests disable one rule at a time, to
+//! verify that they notice when it is violated.
 
 /// A rollout safety rule. Code that enforces a rule calls [`Rule::applies`], so searching for the variant finds that code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -8,7 +8,8 @@ pub(crate) enum Rule {
     LastInstance,
     /// Rule 2: hosts that are down go first, and their failure is not blamed on the change.
     DownHostsFirst,
-    /// Rule 3: an untried change goes to one healthy host at most.
+    /// Rule 3: a new change goes to at most one healthy host, the canary, until it has succeeded
+    /// there.
     SingleCanary,
     /// Rule 4: the services of hosts that have applied the change are monitored until the rollout
     /// ends.
@@ -22,7 +23,8 @@ pub(crate) enum Rule {
     WithdrawFirst,
     /// Rule 8: time spent waiting does not count towards a hook's timeouts.
     WaitingIsNotFailing,
-    /// Rule 9: one faulty host cannot block a recovery.
+    /// Rule 9: one faulty host cannot keep the other hosts from returning to values that worked
+    /// before.
     Recovery,
 }
 

@@ -80,8 +80,11 @@ pub(super) fn take_step(
     Ok(answer)
 }
 
-/// Removes a host from a rollout, and removes the rollout if no host is left. A halt that the host
-/// has caused normally stays in effect for the remaining hosts.
+/// Removes a host from a rollout, and removes the rollout if no host is left.
+///
+/// If the host has halted the rollout, the halt usually stays in effect. It ends if it was caused
+/// by the hook's first run on this host, or by a bad hook file that no remaining host is waiting to
+/// apply.
 pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
     let Some(rollout) = state.rollouts.get_mut(group) else {
         return;
@@ -90,8 +93,8 @@ pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
         return;
     }
 
-    // End the halt if the hook's first run on this host caused it. The host has left the rollout,
-    // so it can no longer end the halt with a successful retry.
+    // End the halt if it was caused by this host, whose hook had never succeeded. The host is
+    // leaving the rollout, so it can no longer end the halt with a successful retry.
     if rollout
         .active_halt()
         .is_some_and(|halt| halt.host == host && halt.hook.is_new)
@@ -169,8 +172,8 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
                 view: view.clone(),
                 ..Participant::default()
             };
-            // Give an unregistered host a turn if it is already applying a change. The record of
-            // its turn was lost in a restore from backup or by `host forget`.
+            // If an unknown host is already applying a change, assume that it holds a turn. A
+            // restore from backup or `host forget` must have erased the record of that turn.
             if is_changing && !is_drained {
                 participant.begin(view, Some(Turn::assumed(revision)));
             }
@@ -178,8 +181,9 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         });
 
     participant.hook = hook;
-    // Record which request to reread its file and keys (`probe`) the hook has confirmed. Ignore a
-    // number above the latest request, because that request was lost in a restore from backup.
+    // Record the latest probe that the hook has confirmed. A probe is a numbered request to reread
+    // the hook file and the keys. Ignore a number above `rollout.probe`, because it dates from
+    // before a restore from backup.
     participant.confirmed = if facts.confirmed <= rollout.probe {
         facts.confirmed
     } else {
@@ -281,7 +285,7 @@ fn enqueue(
         .insert(step.host.to_owned(), participant);
 }
 
-/// Lets a host begin the change that it has asked for.
+/// Grants a host the rollout turn that it has requested.
 fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view: &View) {
     let &Step { group, host, .. } = step;
     let Some(mut participant) = state.participant(host, group).cloned() else {
@@ -321,7 +325,8 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
 
     participant.begin(view, turn);
     participant.began_at = evidence.observed.unix_time;
-    // Bump the revision on every grant, so that all of the host's earlier requests become outdated.
+    // Bump the revision on every grant, so that any request that the host sent before this grant is
+    // rejected as outdated.
     participant.revision = state.next_revision();
 
     let rollout = state.rollouts.entry(group.clone()).or_default();
@@ -341,8 +346,8 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
 
 /// Returns the availability of the host's services before its turn.
 ///
-/// A host that announces no services normally counts as up. The exception is a host that has not
-/// recovered from a failure for which the change was not to blame.
+/// A host that announces no services normally counts as up. It counts as down if it is still broken
+/// by an earlier failure that was blamed on the host itself.
 fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -> Availability {
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
     let has_instance = state
@@ -354,8 +359,9 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
         return Availability::Down;
     }
 
-    // Rate the host as degraded if it recently lost a service, even if the service is up again. The service may be
-    // crash-looping, and the monitoring that would detect this stops when the turn begins.
+    // Rate the host as degraded if one of its services failed recently, even if it is up again. The
+    // service may be crash-looping. Its next crash would go unnoticed, because monitoring stops
+    // when the turn begins.
     let availability = state.availability(host, &participant.hook);
     if availability == Availability::Up && participant.is_losing_service() {
         return Availability::Degraded;
@@ -363,8 +369,8 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
     availability
 }
 
-/// Records that a host has successfully applied `view`. If this completes a change, starts
-/// monitoring the host's services for later failures.
+/// Records that a host has successfully applied the keys in `view`. If the host changed its files
+/// to do so, starts monitoring its services for later failures.
 fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &HookFacts) {
     let &Step { group, host, .. } = step;
     let Some(before) = state.participant(host, group).cloned() else {
@@ -385,16 +391,16 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();
 
-        // If the hook file was edited during the turn, do not record the new file as passed,
-        // because the turn did not test the edit.
+        // If the hook file was edited during the turn, keep the previous file as the last one that
+        // succeeded, because the turn did not test the edit.
         if before.has_edited_file() && before.state.turn().is_some_and(|turn| !turn.is_edit) {
             participant.passed_file.clone_from(&before.passed_file);
         }
     } else if availability == Availability::Down
         && matches!(before.state, ParticipantState::Changing { .. })
     {
-        // The host did not use its turn, so resume monitoring its failed services. The monitoring
-        // was stopped when the turn was granted.
+        // The host's services are still down, and its turn changed nothing. Resume monitoring those
+        // services, because granting the turn suspended their monitoring.
         participant.watch = Some(Watch::Returning);
     } else if let Some(Watch::Down {
         key,
@@ -403,8 +409,9 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         && !before.has_passed_with(view)
         && had_halted_values
     {
-        // Mark the service as lost again, because the new values render the same files that took it
-        // down. If the service stays down, the rollout then halts for the new values too.
+        // The service is down, and the new values render the same files that broke it. Restart the
+        // failure detection (`Watch::Lost`), so that the rollout halts for the new values too
+        // unless the service recovers.
         participant.watch = Some(Watch::Lost {
             keys: vec![key.clone()],
             lost: key.clone(),

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use crate::fleet::rollout::Group;
 
-/// A condition whose duration the coordinator measures. String fields hold a host name, followed by any instance keys.
+/// A condition whose duration the coordinator measures. A variant's first string is a host name,
+/// and any further strings are announced service keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
-    /// The records are being migrated from cluster version 5.
+    /// The rollout and drain records are being migrated from the format of cluster version 5.
     Migrating,
     /// A host has stopped reporting.
     Silent(String),
@@ -18,21 +19,22 @@ pub(super) enum Timer {
     Stopped(String, String),
     /// An instance is announced at the same time as another instance of its service.
     Overlapping(String, String),
-    /// A host announces a role that only one host can hold, such as database primary, together with
-    /// another service. The fields are the host, the role's key and the other service's key.
+    /// A host announces both a single-host service, such as a database primary, and another
+    /// service. The fields are the host and the keys of the two services, in that order.
     Companion(String, String, String),
     /// A service stopped after its host applied a change. The cause may be a promotion of the host,
     /// such as from replica to primary.
     Promotion(Group, String),
-    /// A host again announces a service that it gave up when it was promoted, as when a database
-    /// primary becomes a replica again.
+    /// A host has resumed a service that it stopped when it was promoted. For example, a database
+    /// primary has become a replica again.
     Regained(String, String),
     /// A service went down after its host applied a change, or has not been announced again since
     /// the change.
     Lost(Group, String),
     /// A service that went down after its host applied the change is healthy again.
     Recovered(Group, String),
-    /// An updated host has taken over a service from another host, and still runs all its previous services.
+    /// A host that has applied the change has taken over a service from another host, and still
+    /// runs all of its own services.
     NewRole(Group, String),
     /// The health of a host that has applied the change is unknown.
     Uncertain(Group, String),
@@ -42,14 +44,16 @@ pub(super) enum Timer {
     Quiet(Group),
     /// A host's drain has ended, but its services have not been announced again.
     Returning(String),
-    /// The key change with this ID is no longer waiting for any hook to apply it.
+    /// No hook is still pending for the key change with this ID.
     Finished(u64),
-    /// All hooks that are still pending for the change with this ID have stalled.
+    /// The change with this ID waits only for hooks that are not reporting, or whose services are
+    /// still being monitored after their turn.
     Stalled(u64),
 }
 
-/// The coordinator's running timers. A timer starts when it is first read. It stops as soon as the
-/// coordinator completes a decision without reading it.
+/// The timers that measure how long a condition has held. The coordinator reads a timer only while
+/// its condition holds. The first read starts the timer, and a decision that does not read it stops
+/// it.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     now: Duration,
@@ -75,8 +79,8 @@ impl Timers {
         now.saturating_sub(self.read(timer).started)
     }
 
-    /// Returns whether a key's TTL was renewed while `timer` was running. `deadline` is the key's
-    /// current expiry, which is compared with the first expiry passed for this timer.
+    /// Returns whether a key's TTL was renewed while `timer` was running. The first call stores the
+    /// key's expiry time `deadline`, and later calls check whether it has changed.
     pub(super) fn was_renewed(&mut self, timer: Timer, deadline: u64) -> bool {
         *self.read(timer).deadline.get_or_insert(deadline) != deadline
     }

@@ -16,15 +16,15 @@ use crate::fleet::rollout::{Cause, Group};
 /// A recovered service must stay healthy for the same time, so that a crash loop also halts the rollout.
 const LOSS_LIMIT: Duration = Duration::from_secs(30);
 
-/// The maximum time for which the `LOSS_LIMIT` timeout is suspended while a host seems to be
-/// switching roles, such as from replica to primary.
+/// The maximum time that a host gets to switch roles, such as from replica to primary. Meanwhile,
+/// the loss of its old service does not halt the rollout.
 const PROMOTION_LIMIT: Duration = Duration::from_secs(5 * 60);
 
 /// The maximum time that a rollout waits to learn the health of a host that has applied the change.
 const UNCERTAINTY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The interval at which a host may retry a change if its services are down, but the failure was
-/// not blamed on the change.
+/// The interval at which a host whose services are down may retry a change. Applies only if the
+/// failure was not blamed on the change.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The context for monitoring one host's services in one rollout.
@@ -34,8 +34,8 @@ struct Watched<'a> {
     host: &'a str,
     participant: &'a Participant,
     report: Option<&'a ObservedHost>,
-    /// The key of a service that the host stopped because it was promoted, as from replica to
-    /// primary. Set only if the coordinator has just detected the promotion.
+    /// The key of the service that the host gave up in a promotion, such as its replica service
+    /// when it became the primary. Set only if the coordinator has just detected the promotion.
     former_role: Option<String>,
 }
 
@@ -81,7 +81,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     }
 }
 
-/// Returns the key and health of a monitored instance that is down or may be down. Such an instance blocks the rollout.
+/// Returns the key and health of a service instance that is down, or may be down, after `host` has
+/// applied a change. The rollout does not continue while there is one.
 pub(super) fn find_doubt<'a>(
     state: &FleetState,
     host: &str,
@@ -119,7 +120,8 @@ fn is_taken_out(state: &FleetState, host: &str, key: &str) -> bool {
 }
 
 impl Watched<'_> {
-    /// Returns the host's next monitoring state, or `None` to stop monitoring it.
+    /// Advances the monitoring of a host's services after its turn. Returns the next state, or
+    /// `None` to stop monitoring.
     fn advance(&mut self, watch: &Watch, timers: &mut Timers) -> Option<Watch> {
         match watch {
             Watch::Observing { keys } => self.look_for_loss(keys, timers),
@@ -158,9 +160,9 @@ impl Watched<'_> {
             return None;
         }
 
-        // If the host has taken over a single-host service, such as a database's primary, wait one
-        // health check period before monitoring it. By then, any service that the promotion stopped
-        // has failed its check.
+        // Start monitoring a service that has failed over to this host, such as a database primary.
+        // Wait one health check period first, so that any service that the failover stopped, such
+        // as the replica, has already failed its check.
         if let Some(role) = self.list_new_roles(&keys).pop()
             && !is_uncertain
             && timers.elapsed(self.timer(Timer::NewRole)) > longest_check_period(self.report)
@@ -184,7 +186,8 @@ impl Watched<'_> {
             return Some(observing);
         }
 
-        // A promoted replica stops announcing itself as a replica, so monitor its new role (such as primary) instead.
+        // The key may have vanished because a database replica was promoted. If so, monitor the key
+        // of its new role, such as primary, instead.
         if let Some(role) = self.follow_promotion(keys, lost, timers) {
             self.former_role = Some(lost.to_owned());
             let kept = keys.iter().filter(|key| *key != lost).cloned();
@@ -200,8 +203,8 @@ impl Watched<'_> {
         let is_overdue = !is_shared && timers.elapsed(self.timer(Timer::Lost)) >= LOSS_LIMIT;
         if instance.health != Health::Failed {
             if timers.elapsed(self.timer(Timer::Recovered)) >= LOSS_LIMIT {
-                // Stop the timer explicitly, so that it restarts from zero if the coordinator's
-                // next check finds that another service has failed.
+                // The service has recovered. Stop the outage timer now, so that a failure of
+                // another service at the next tick is timed from zero.
                 timers.stop(&self.timer(Timer::Lost));
                 return Some(observing);
             }
@@ -219,11 +222,11 @@ impl Watched<'_> {
         })
     }
 
-    /// Returns the key of the host's new service if a promotion, such as from replica to primary,
-    /// explains why the instance `lost` stopped.
+    /// Checks whether the instance `lost` stopped because its host was promoted, for example from
+    /// replica to primary. If so, returns the key of the host's new service.
     ///
-    /// Resets `Timer::Lost` while a promotion is still possible, so that the stop does not count as
-    /// a failure yet.
+    /// While a promotion is still possible, resets `Timer::Lost`, so that the stop does not count
+    /// as a failure yet.
     fn follow_promotion(&self, keys: &[String], lost: &str, timers: &mut Timers) -> Option<String> {
         let new_role = self
             .list_new_roles(keys)
@@ -235,8 +238,9 @@ impl Watched<'_> {
             return None;
         }
 
-        // Rule out a promotion if the service had long been down when the new role, such as
-        // primary, became available.
+        // A promotion, such as from replica to primary, explains the stopped service only if both
+        // happened at about the same time. Rule it out if the service has been down for longer than
+        // detection takes.
         let detection_delay = longest_check_period(self.report).max(SILENCE);
         if timers.elapsed(self.timer(Timer::Lost)) > detection_delay {
             return None;
@@ -265,7 +269,8 @@ impl Watched<'_> {
         Some(Watch::Returning)
     }
 
-    /// Returns whether a host whose failure was not blamed on the change should now retry automatically.
+    /// Returns whether it is time to retry the change on this host. Applies only if the rollout
+    /// skipped the host after a failure, instead of halting.
     fn is_retry_due(&self, timers: &mut Timers) -> bool {
         let Some(cause) = self.participant.set_aside() else {
             return false;
@@ -273,15 +278,17 @@ impl Watched<'_> {
 
         let is_up = self.state.availability(self.host, &self.participant.hook) == Availability::Up;
         if is_up && !self.participant.is_broken() {
-            // Retry at once, unless the values work on other hosts and failed only here. Retrying
-            // those would restart this host's working service again and again.
+            // The service is healthy again, so retry at once. Do not retry values that work on
+            // other hosts and failed only here, because that would restart this host's working
+            // service over and over.
             return cause != SetAside::KnownGood;
         }
         !self.participant.has_turn()
             && timers.elapsed(self.timer(Timer::SetAside)) >= RETRY_INTERVAL
     }
 
-    /// Returns whether a reboot or another hook's turn is under way on the host, which may bring its service back.
+    /// Returns whether the host is rebooting, or one of its hooks is in a rollout turn. Either may
+    /// bring a failed service back.
     fn is_restarting(&self) -> bool {
         self.state.has_drain(self.host, Cause::Reboot)
             || self
@@ -304,8 +311,8 @@ impl Watched<'_> {
         let announcers = self.report.into_iter().flat_map(|report| &report.services);
         announcers
             .filter(|announcer| !observed.contains(&announcer.key))
-            // Skip the roles that this host is already recorded as holding, because it cannot be
-            // promoted to them.
+            // Skip the roles, such as database primary, that the host already holds according to
+            // the records. It cannot be promoted to those.
             .filter(|announcer| {
                 !self
                     .health(&announcer.key)

@@ -1,4 +1,4 @@
-//! The record of a change of keys: the hooks that it waits for, and its outcome.
+//! The replicated state of a key change: which hooks must apply the change, and its outcome.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ use crate::fleet::rollout::{ChangeOutcome, Group, HookResult};
 pub(crate) struct ChangeRecord {
     /// The keyspace's index just before the change. Every consistent snapshot at a higher index contains the change.
     pub(crate) since: u64,
-    /// Whether the change is an ordinary write, as opposed to an apply or an undo.
+    /// Whether the change came from an ordinary write, rather than from `etcdctl apply` or `etcdctl
+    /// undo`.
     pub(crate) is_write: bool,
     pub(crate) undo_on_failure: bool,
     /// Whether the cluster was restored from a backup during the change. If so, a hook's failure
@@ -31,7 +32,7 @@ pub(crate) struct ChangeRecord {
     pub(crate) exceptions: Vec<HookResult>,
 }
 
-/// The hosts on which one hook must apply a change for the change to succeed.
+/// One hook, and the hosts on which it must apply a change before the change counts as successful.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CoveredHooks {
     pub(crate) group: Group,
@@ -41,8 +42,8 @@ pub(crate) struct CoveredHooks {
     pub(crate) trial: Trial,
 }
 
-/// Whether a hook has tried a change's values, and with what result. This helps decide the outcome
-/// if a later change overwrites those values.
+/// The result so far of a hook's attempt to apply a change's values. The coordinator uses it to
+/// judge a change whose values have since been overwritten.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum Trial {
@@ -52,14 +53,16 @@ pub(crate) enum Trial {
     Abandoned,
 }
 
-/// A record that a change's value was overwritten by a later change before its rollout had
-/// finished.
+/// A later change that overwrote some values of an earlier change while the earlier change was
+/// still rolling out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replacement {
     pub(crate) id: u64,
-    /// The last index at which the keys still held every value that the earlier change had written.
+    /// The store index just before the overwrite. Up to this index, all values of the overwritten
+    /// change were still in place.
     pub(crate) since: u64,
-    /// Whether the later change restored a key to the value that it had before the replaced change.
+    /// Whether the later change reverted a key, by restoring the value that the earlier change had
+    /// overwritten.
     pub(crate) is_reversal: bool,
 }
 
@@ -68,8 +71,8 @@ impl ChangeRecord {
         self.outcome == ChangeOutcome::InProgress
     }
 
-    /// Returns whether the store at `index` includes this change, and no later change has
-    /// overwritten any of its values by then.
+    /// Returns whether all values of this change were in place at store index `index`: already
+    /// written, and not yet overwritten.
     pub(crate) fn has_values_at(&self, index: u64) -> bool {
         index > self.since && self.replacement.is_none_or(|later| index <= later.since)
     }
@@ -78,14 +81,15 @@ impl ChangeRecord {
         self.covered.iter().any(|hooks| hooks.group == *group)
     }
 
-    /// Lists the hooks that must apply this change, as (group, host) pairs.
+    /// Lists the hooks that must apply this change, as pairs of a hook's identity and a host name.
     pub(crate) fn list_hooks(&self) -> impl Iterator<Item = (&Group, &String)> {
         self.covered
             .iter()
             .flat_map(|hooks| hooks.hosts.iter().map(|host| (&hooks.group, host)))
     }
 
-    /// Adds the hook `group` on `host` to the hooks that must apply this change.
+    /// Adds a hook on `host` to the hooks that must apply this change. `group` identifies the hook
+    /// by its name and key.
     pub(crate) fn cover(&mut self, group: &Group, host: &str) {
         match self
             .covered

@@ -1,4 +1,4 @@
-//! The record of a failure that halted a rollout, and the versions of the keys that it blocks.
+//! Defines rollout halts, and decides which versions of the keys a halt blocks.
 
 use serde::{Deserialize, Serialize};
 
@@ -25,14 +25,17 @@ pub(crate) struct Halt {
     pub(crate) step: String,
     /// The failed command's output, stored only by cluster version 5. Newer halts omit it, because it may contain secrets.
     pub(crate) output: String,
-    /// The lowest store index after the failure at which a host saw different values. Those values
-    /// are presumed to be the fix.
+    /// The first store index after the failure at which a host saw values other than the failed
+    /// ones. The new values are presumed to fix the failure.
     pub(crate) fixed_at: Option<u64>,
-    /// The digests of hook files that other hosts have not applied yet. Those files may contain the
-    /// same mistake as the hook file that failed.
+    /// The digests of other hosts' hook files that are new or edited, and have not run yet. They
+    /// may contain the same mistake as the hook file that failed.
     pub(crate) suspect_files: Vec<String>,
-    /// Whether the hook file is to blame rather than the values, which have succeeded with a different file.
-    /// Such a halt blocks only hosts whose hook file is the failed file or is in `suspect_files`.
+    /// Whether the hook file is to blame for the halt. The key values are not to blame, because
+    /// they have succeeded with a different hook file.
+    ///
+    /// If set, the halt blocks only the hosts whose hook file is the failed file or is in
+    /// `suspect_files`.
     pub(crate) is_of_file: bool,
 }
 
@@ -73,7 +76,8 @@ impl Halt {
         is_own_failure && (self.cause == HaltKind::Rejection || renders_other_files)
     }
 
-    /// Returns whether `hook` uses the hook file that failed, or a file suspected of the same mistake.
+    /// Returns whether `hook` is defined by the hook file that caused this halt, or by a hook file
+    /// that may contain the same mistake (`suspect_files`).
     pub(crate) fn covers_file(&self, hook: &HookSettings) -> bool {
         let is_suspect = hook
             .file

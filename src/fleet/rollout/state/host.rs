@@ -14,7 +14,8 @@ pub(crate) struct HostRecord {
     pub(crate) drains: BTreeMap<Cause, String>,
     pub(crate) absence: Option<Absence>,
     pub(crate) reboot: Option<QueuedReboot>,
-    /// The host's service instances, by announced v2 or v3 key without the leading slash.
+    /// The host's service instances, indexed by their announced keys. Both v2 and v3 keys are
+    /// stored without a leading slash.
     pub(crate) instances: BTreeMap<String, ServiceInstance>,
     /// Whether the host has stopped reporting.
     pub(crate) is_silent: bool,
@@ -23,7 +24,8 @@ pub(crate) struct HostRecord {
 /// A period in which a host is out of service, from the start of a drain until its services are back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Absence {
-    /// The revision at which a drain last began or ended.
+    /// The revision of the rollout and drain records at which a drain of this host last began or
+    /// ended.
     pub(crate) revision: u64,
     /// The cause of the drain that last began or ended.
     pub(crate) cause: Cause,
@@ -61,12 +63,15 @@ pub(crate) struct ServiceInstance {
     /// The Unix time, in seconds, at which the instance's current failure was first observed.
     pub(crate) failing_since: Option<u64>,
     pub(crate) redundancy: Redundancy,
-    /// Whether a second host was already announcing the service when a turn, drain or reboot last
-    /// took this instance down. If so, the second host's announcement does not indicate a failover.
+    /// Whether another host was already announcing the same service when a turn, drain or reboot
+    /// last took this instance down. This distinguishes an existing second instance from a failover
+    /// to that host.
     pub(crate) had_peer: bool,
-    /// The keys of the host's other services that stayed healthy while this instance held a
-    /// single-host role, such as database primary. These services can evidently run alongside the
-    /// role. If one stops when a host is promoted to the role, that therefore counts as a failure.
+    /// The keys of the services that are known to run alongside this instance on the same host.
+    /// Recorded only for an exclusive role, such as database primary.
+    ///
+    /// A promotion to the role may stop other services on purpose, such as the replica. If it stops
+    /// one of these services, that counts as a failure.
     pub(crate) companions: BTreeSet<String>,
     /// A hook that watches this instance's key, such as a load balancer's hook, but currently cannot apply changes.
     pub(crate) failing_follower: Option<FollowerName>,
@@ -99,8 +104,8 @@ pub(crate) enum Health {
     Healthy,
     /// The instance is announced, but consumers such as load balancers may not have picked it up yet.
     Settling,
-    /// The instance's key exists, but its last health check failed or its announcer does not report
-    /// it as announced.
+    /// The instance's key exists, but the service may be down: the last health check failed, or the
+    /// announcer reports a state other than "announced".
     Suspect,
     /// The instance's key is missing because its announcer cannot reach the cluster.
     Disconnected,
@@ -124,9 +129,11 @@ pub(crate) enum Health {
 pub(crate) enum Redundancy {
     #[default]
     Alone,
-    /// Redundancy is assumed without evidence, because the host has not reported since the upgrade to cluster version 6.
+    /// The service is assumed to be redundant, to be safe. Its host has sent no report since
+    /// cluster version 6 was enabled, which is when the leader began to track redundancy.
     Assumed,
-    /// Another instance is announced too. One of the two may be a former primary that has not noticed its demotion.
+    /// Another instance is announced at the same time. This does not prove redundancy yet, because
+    /// one of the two may be a former primary that has not noticed its demotion.
     Overlapping,
     /// The instance has passed a health check, or renewed its key, while another instance was also announced.
     Checked,
@@ -144,7 +151,8 @@ impl Ticket {
 }
 
 impl Health {
-    /// Returns whether the instance still counts as a part of its service.
+    /// Returns whether rollouts still take this instance into account. False once its service has
+    /// failed over to another host, or an operator has said to continue without its host.
     pub(crate) fn is_remembered(self) -> bool {
         !matches!(self, Self::TakenOver | Self::Released)
     }
@@ -159,7 +167,8 @@ impl Health {
         self.is_passing() || self == Self::Suspect
     }
 
-    /// Returns whether the service may be working, so that a restart could cause an outage.
+    /// Returns whether the service may still be working. If so, restarting it could cause an
+    /// outage.
     pub(crate) fn may_be_working(self) -> bool {
         self.is_remembered() && !matches!(self, Self::Failed | Self::Stopped)
     }

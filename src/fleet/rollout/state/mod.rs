@@ -32,11 +32,11 @@ use crate::api::Api;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct FleetState {
-    /// The revision shared by all fleet records. It starts at 1 and increases with each update.
+    /// The version number of this whole state. It starts at 1, and increases with each update.
     #[serde(skip)]
     pub(crate) revision: u64,
-    /// The revision at which a host last left a rollout. A request from an unregistered host is
-    /// rejected as outdated, unless the host has seen this revision.
+    /// The revision at which any host last left a rollout. A host without a rollout record must
+    /// have seen this revision, so that a delayed request cannot register a host that has left.
     pub(crate) removed: u64,
     /// The revision at which a drain last changed.
     pub(crate) drained: u64,
@@ -44,7 +44,7 @@ pub(crate) struct FleetState {
     pub(crate) is_migrating: bool,
     /// The history ID of the last key change that the coordinator has processed.
     pub(crate) last_change: u64,
-    /// The recent changes of keys, by their IDs in the history.
+    /// The records that track the outcome of recent key changes, indexed by change ID.
     #[serde(skip)]
     pub(crate) changes: OrdMap<u64, ChangeRecord>,
     #[serde(skip)]
@@ -79,7 +79,8 @@ impl FleetState {
             .filter(|(_, change)| change.is_in_progress())
     }
 
-    /// Returns whether `host` has a host record, or is registered in any rollout.
+    /// Returns whether `host` appears anywhere in this state: in the host table, or as a
+    /// participant in a rollout.
     pub(crate) fn has_host(&self, host: &str) -> bool {
         self.hosts.contains_key(host) || self.hooks_of(host).next().is_some()
     }

@@ -21,21 +21,23 @@ use serde::{Deserialize, Serialize};
 use super::host::{ServiceInstance, Ticket};
 use crate::fleet::rollout::{Group, KeyScope, Phase, StepTrust, View, matches_service_name};
 
-/// The number of retries after which other hosts stop waiting for a failing host. It does not limit the retries themselves.
+/// The number of retries for which other hosts wait for a failing host. The failing host may keep
+/// retrying after that.
 const RETRIES_MAX: u8 = 2;
 
 /// The record of one host's hook in a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Participant {
-    /// The revision of the fleet's records when a host request or an operator command last changed
-    /// this record. Requests based on an earlier revision are rejected as outdated.
+    /// The fleet revision at which the host or an operator last changed this record. A request
+    /// whose sender has not seen this revision is rejected as outdated.
     pub(crate) revision: u64,
     pub(crate) hook: HookSettings,
     pub(crate) state: ParticipantState,
     /// The version of the keys that `state` refers to.
     pub(crate) view: View,
-    /// The host's pending request for a turn. It is separate from `state`, because a failed host stays failed while it waits.
+    /// The host's pending request for a turn. It is separate from `state`, because a host can be in
+    /// a failed state and waiting for a turn at the same time.
     pub(crate) request: Option<TurnRequest>,
     pub(crate) priority: Priority,
     /// The last version of the keys that this host applied successfully.
@@ -44,7 +46,7 @@ pub(crate) struct Participant {
     pub(crate) passed_file: Option<String>,
     /// The digest of the hook file when the whole rollout last succeeded.
     pub(crate) succeeded_file: Option<String>,
-    /// The index of the last version of the keys that the host reported as applied.
+    /// The store index of the keys that the host last reported as applied.
     pub(crate) applied_index: Option<u64>,
     /// The Unix time, in seconds, at which the host began its latest change.
     pub(crate) began_at: u64,
@@ -52,25 +54,25 @@ pub(crate) struct Participant {
     pub(crate) began_index: u64,
     /// The value of `began_at` for the host's previous successful change.
     pub(crate) earlier_began_at: u64,
-    /// Whether a failed change has overwritten the files that were rendered from the keys in
-    /// `passed`. Stays set after a rollback, because the rollback may have restored even older
-    /// files.
+    /// Whether the host may no longer have the files of its last successful change (`passed`),
+    /// because a failed change overwrote them. A rollback does not clear this flag, because it may
+    /// restore even older files.
     pub(crate) has_lost_passed_files: bool,
-    /// The index of the oldest key version to which the host may return if it rolls back its latest
-    /// change.
+    /// The store index of the oldest values that a rollback of the host's latest change may
+    /// restore.
     pub(crate) rollback_index: u64,
     /// The number of times that the host has retried the values in `view` after failing to apply them.
     pub(crate) retries: u8,
-    /// The state of monitoring the host's services for failures after its last turn.
+    /// The state of the monitoring that follows the host's turn, and detects services that fail
+    /// later.
     pub(crate) watch: Option<Watch>,
-    /// The keys of the service instances that went down during the unfinished change, probably restarted by the
-    /// hook's command.
+    /// The keys of the service instances that have gone down since the host began its current
+    /// change. The hook's command has probably restarted them.
     pub(crate) disrupted: BTreeSet<String>,
-    /// The keys of the services that the host has stopped announcing because it was promoted, for
-    /// example from replica to primary. Covers the time since the host's last successful turn.
+    /// The keys that the host has stopped announcing since its last successful turn because of a
+    /// promotion, for example from replica to primary.
     pub(crate) former_roles: BTreeSet<String>,
-    /// The revision of the last request to reread the hook file and keys
-    /// ([`super::Rollout::probe`]) that the hook has answered.
+    /// The last value of [`super::Rollout::probe`] for which the hook has reread its file and keys.
     pub(crate) confirmed: u64,
     /// The version of the keys that root has allowed this host to apply even if that causes an outage.
     pub(crate) overridden: Option<View>,
@@ -87,7 +89,8 @@ pub(crate) struct HookSettings {
     pub(crate) trust: StepTrust,
     /// The digest of the hook file, or `None` if the host runs release 0.2.0.
     pub(crate) file: Option<String>,
-    /// The hook's watched keys, except for its first key, which identifies the rollout.
+    /// The additional keys that the hook watches. The hook's first key is omitted, because it is
+    /// already part of the rollout's identifier.
     pub(crate) keys: Vec<String>,
     /// The keys that hold the hook's templates, formatted for display.
     pub(crate) source_keys: Vec<String>,
@@ -138,11 +141,11 @@ pub(crate) enum ParticipantState {
     },
 }
 
-/// The permission to take a host's affected services down.
+/// A host's permission to apply a change, which may take the affected services down.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Turn {
-    /// The fleet revision at which the turn was granted.
+    /// The revision of the rollout and drain records at which the turn was granted.
     pub(crate) revision: u64,
     /// The ID of the daemon process that holds the turn, if known.
     pub(crate) holder: Option<u64>,
@@ -186,13 +189,12 @@ pub(crate) struct Failure {
 pub(crate) enum SetAside {
     /// The service was down before the turn.
     WasDown,
-    /// Hosts that had not applied the change failed at the same time.
+    /// Hosts without the change failed at the same time, so the change is probably not the cause.
     SharedFailure,
     /// The values are known to work, because other hosts run them or have run them before.
     KnownGood,
 }
 
-/// A host's request for a turn.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TurnRequest {
     pub(crate) ticket: Ticket,
@@ -208,19 +210,20 @@ pub(crate) struct TurnRequest {
     pub(crate) is_retry: bool,
 }
 
-/// A host's priority in the rollout queue, before the health of its services is considered.
+/// A host's base priority in the rollout queue. The final order also depends on the health of the
+/// host's services.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Priority {
     /// The host has returned from a drain, and goes first until it has applied the current values.
     CatchingUp,
-    /// The host has rolled back a failed change. It tries the next change first, so that another
-    /// bad value does not disrupt a second host.
+    /// The host has rolled back a failed change. It is the first to try the next change, so that if
+    /// that change is bad too, no second host is disrupted.
     Canary,
     #[default]
     Normal,
-    /// The host should have gone first, but did not request its turn in time. Other hosts do not wait for it until it
-    /// contacts the coordinator again.
+    /// The host should have gone first, but did not request its turn in time. Other hosts stop
+    /// waiting for this host until it sends another request.
     Skipped,
     /// An operator has told the rollout to continue without the host, so the host goes last.
     Released,
@@ -240,7 +243,8 @@ pub(crate) enum Watch {
     },
     /// The host's services were down before its turn, and must come back for the change to count as successful.
     Returning,
-    /// The instance has stayed down, and the rollout has halted or continues without this host.
+    /// The instance `key` did not recover. The rollout has either halted, or is continuing without
+    /// this host.
     Down { key: String, was_working: bool },
 }
 
@@ -258,7 +262,8 @@ impl HookSettings {
         }
     }
 
-    /// Returns whether the hook's command may take an instance down.
+    /// Returns whether the hook's command may take `instance` down, according to the hook's
+    /// `services` setting.
     pub(crate) fn affects(&self, key: &str, instance: &ServiceInstance) -> bool {
         let Some(names) = &self.services else {
             return true;
@@ -270,8 +275,8 @@ impl HookSettings {
 }
 
 impl Watch {
-    /// Returns whether the service instance with the key `instance` was recorded as working just
-    /// before or after the change.
+    /// Returns whether a service instance was known to be working just before or just after the
+    /// change. `instance` is its announced key.
     pub(crate) fn was_working(&self, instance: &str) -> bool {
         match self {
             Self::Observing { keys } | Self::Lost { keys, .. } => {
@@ -371,7 +376,8 @@ impl Participant {
         matches!(self.state.phase(), Phase::RollingBack | Phase::Failed)
     }
 
-    /// Returns whether the host has retried the same values so often that others should stop waiting for it.
+    /// Returns whether this host has retried the same values so often that the other hosts should
+    /// stop waiting for it.
     pub(crate) fn keeps_failing(&self) -> bool {
         self.retries > RETRIES_MAX
     }
@@ -415,10 +421,10 @@ impl Participant {
             .is_some_and(|allowed| allowed.is_like(view))
     }
 
-    /// Ends the host's turn. The host then enters `Waiting`, unless it has already failed with the
-    /// key values in `view`.
+    /// Ends the host's turn, and sets its state to `Waiting`. If the host has already failed with
+    /// the values in `view`, it stays in a failed state instead.
     ///
-    /// The host must have no unfinished change.
+    /// Call this only if the host reports no change in progress.
     pub(crate) fn wait(&mut self, view: &View) {
         self.end_turn();
 
@@ -451,7 +457,8 @@ impl Participant {
             && !self.former_roles.contains(key)
     }
 
-    /// Returns whether a monitored service is down after the host's change, even if the rollout has not halted yet.
+    /// Returns whether a service has gone down since this host applied the change. The rollout may
+    /// not have halted yet.
     pub(crate) fn is_losing_service(&self) -> bool {
         matches!(self.watch, Some(Watch::Lost { .. } | Watch::Down { .. }))
     }
@@ -522,9 +529,11 @@ impl Participant {
         self.has_lost_passed_files |= phase != Phase::Rejected;
     }
 
-    /// Gives the host a turn until it reports again after a restore, because it may have begun a
-    /// change since the backup. A host that already has a turn keeps that turn. No turn is given to
-    /// a host that an operator has released from the rollout.
+    /// Marks the host as holding a turn after a cluster restore, because it may have begun a change
+    /// since the backup. The turn lasts until the host reports again.
+    ///
+    /// An existing turn is kept. A host gets no turn if an operator has told the rollout to
+    /// continue without it.
     pub(crate) fn await_confirmation(&mut self, revision: u64) {
         self.request = None;
         self.watch = None;
@@ -541,8 +550,8 @@ impl Participant {
 
     /// Revokes the host's turn.
     ///
-    /// If the host has not reported since the cluster was restored (`Unconfirmed`), it returns to
-    /// the state recorded in the backup, except that `Applied` becomes `Waiting`.
+    /// A host in the `Unconfirmed` state has not reported since the cluster was restored from a
+    /// backup. It returns to its state in the backup, or to `Waiting` if that state was `Applied`.
     pub(crate) fn end_turn(&mut self) {
         if let ParticipantState::Changing { turn }
         | ParticipantState::RollingBack { turn, .. }
@@ -550,7 +559,8 @@ impl Participant {
         {
             *turn = None;
         } else if let ParticipantState::Unconfirmed { in_backup, .. } = &mut self.state {
-            // Do not claim that the host is up to date: it may have applied other files since the backup.
+            // Turn `Applied` into `Waiting`, because the host may have applied other files since
+            // the backup was taken.
             self.state = if **in_backup == ParticipantState::Applied {
                 ParticipantState::Waiting
             } else {
@@ -559,15 +569,16 @@ impl Participant {
         }
     }
 
-    /// Lets the other hosts continue without this one, at an operator's command.
+    /// Ends this host's turn and cancels its turn request, so that the rollout continues without
+    /// the host. Called at an operator's command.
     pub(crate) fn release(&mut self) {
         self.end_turn();
         self.request = None;
         self.priority = Priority::Released;
     }
 
-    /// Lets the host try again after a failure, unless the change itself was blamed for that
-    /// failure.
+    /// Lets the host retry after a failure, unless the failure was attributed to the change being
+    /// rolled out.
     pub(crate) fn allow_retry(&mut self) {
         if let ParticipantState::Broken { failure, .. } | ParticipantState::RolledBack { failure } =
             &mut self.state
@@ -576,8 +587,8 @@ impl Participant {
         }
     }
 
-    /// Suspends an unresponsive host's request for a turn. The request keeps its place in the
-    /// queue, but delays no other host until its host asks again.
+    /// Suspends the turn request of a host that has stopped responding. The host keeps its place in
+    /// the queue, but others may pass it until it asks again.
     pub(crate) fn suspend_request(&mut self) {
         if let Some(request) = &mut self.request {
             request.wanted = None;

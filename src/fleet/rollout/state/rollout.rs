@@ -16,7 +16,8 @@ use super::halt::Halt;
 use super::participant::{Participant, Watch};
 use crate::fleet::rollout::View;
 
-/// The maximum number of entries in each of a rollout's `known_good` and `proven_files` lists.
+/// The maximum length of a rollout's lists of key versions (`known_good`) and rendered files
+/// (`proven_files`) that are known to work.
 const REMEMBERED_MAX: usize = 16;
 
 /// The replicated state of a rollout: the hosts that run the same hook and take turns applying its changes.
@@ -29,9 +30,10 @@ pub(crate) struct Rollout {
     pub(crate) ended_halt: Option<Halt>,
     /// The versions of the keys that the whole fleet has run, the newest first.
     pub(crate) known_good: Vec<View>,
-    /// The first healthy host that failed to apply a version in `known_good`.
+    /// The first failure of a healthy host to apply one of the versions in `known_good`.
     pub(crate) recovery_failure: Option<RecoveryFailure>,
-    /// The digests of rendered files with which some host stayed healthy for the hook's `healthy-for` period, newest first.
+    /// The digests of rendered files that are known to work, newest first. A host has run them and
+    /// stayed healthy for the hook's `healthy-for` period.
     pub(crate) proven_files: Vec<String>,
     /// The revision at which hosts were last asked to reread their hook files and keys, and confirm that they are up to date.
     pub(crate) probe: u64,
@@ -45,14 +47,15 @@ pub(crate) struct Rollout {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum RolloutState {
-    /// No change is in progress, and no updated host's services are still being monitored.
+    /// No change is in progress, and the health monitoring that follows a change has ended on all
+    /// hosts.
     #[default]
     Idle,
     /// No host has applied the change successfully yet, so only one healthy host at a time may try it.
     Canary,
-    /// A host has successfully applied the version `passed` of the keys, so up to `at-once` hosts
-    /// may now apply it concurrently. `is_edit` tells whether that host also had an edited hook
-    /// file or template.
+    /// One host has successfully applied the change, so up to `at-once` hosts may now apply it
+    /// concurrently. `passed` is the version of the keys that the host applied. `is_edit` is true
+    /// if its change included an edit of the hook file or a template.
     Rolling {
         passed: View,
         is_edit: bool,
@@ -75,8 +78,8 @@ pub(crate) struct Pause {
 /// An undo of a key change, which hosts may apply even though the rollout is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PausedUndo {
-    /// The index that a host must already have passed to be allowed to apply the undo. A host at or
-    /// below this index would pick up other changes along with the undo.
+    /// The threshold for bypassing the pause: only a host that has applied a higher index may apply
+    /// the undo. Any other host would pick up paused changes along with the undo.
     pub(crate) applied_after: u64,
     /// The keyspace's index just before the undo.
     pub(crate) since: u64,
@@ -125,9 +128,11 @@ impl Rollout {
         self.succeeded.as_ref().map_or(0, |view| view.index)
     }
 
-    /// Returns the version of the keys that a rollback restores: the newer of `known_good[0]` and
-    /// `succeeded`. The two can differ, because `known_good` is updated only when the rollout ends,
-    /// and a later change may keep the rollout running.
+    /// Returns the latest version of the keys that was rolled out successfully. A rollback restores
+    /// this version.
+    ///
+    /// `succeeded` can be newer than `known_good[0]`, because `known_good` is not updated while a
+    /// later change keeps the rollout running.
     pub(crate) fn find_proven(&self) -> Option<&View> {
         self.known_good
             .first()
@@ -140,9 +145,11 @@ impl Rollout {
         self.known_good.iter().any(|good| good.has_values_of(view))
     }
 
-    /// Returns whether the rollout's first host has already succeeded with the values in `view`. If
-    /// the hook file of `participant` may have been edited, that success must have included an edit
-    /// too.
+    /// Returns whether the canary (the rollout's first host) has already succeeded with the change
+    /// that `participant` wants to apply.
+    ///
+    /// The canary must have applied the values in `view`. If the participant's hook file may have
+    /// been edited, the canary must also have run an edited file.
     pub(crate) fn has_tried(&self, participant: &Participant, view: &View) -> bool {
         let RolloutState::Rolling { passed, is_edit } = &self.state else {
             return false;
@@ -162,7 +169,9 @@ impl Rollout {
         }
     }
 
-    /// Transitions to `Rolling` after a host has applied `passed` with all its services up. Does nothing while halted.
+    /// Moves the rollout to `Rolling`, in which up to `at-once` hosts may proceed. Called when a
+    /// host has applied the key version `passed` and all its services are up. Does nothing during a
+    /// halt.
     pub(crate) fn widen(&mut self, passed: &View, is_edit: bool) {
         if self.active_halt().is_none() {
             self.state = RolloutState::Rolling {
@@ -172,7 +181,8 @@ impl Rollout {
         }
     }
 
-    /// Transitions back to `Canary` after a failure casts doubt on the change. Does nothing while halted.
+    /// Returns the rollout to its canary stage, because a failure has cast doubt on the change.
+    /// Does nothing if the rollout is halted.
     pub(crate) fn narrow(&mut self) {
         if self.active_halt().is_none() {
             self.state = RolloutState::Canary;
@@ -180,7 +190,7 @@ impl Rollout {
     }
 
     /// Halts the rollout, replacing any active halt. If newer values have already fixed the
-    /// failure, only records `halt` as `ended_halt`, and lets the rollout continue.
+    /// failure, the rollout continues instead, and `halt` is only stored in `ended_halt`.
     pub(crate) fn halt(&mut self, halt: Halt) {
         if halt.fixed_at.is_some() {
             self.ended_halt = Some(halt);
@@ -192,8 +202,8 @@ impl Rollout {
         }
     }
 
-    /// Ends the halt, if there is one. Only one healthy host at a time may then try the change,
-    /// until one succeeds.
+    /// Ends the halt, if there is one. Healthy hosts then try the change one at a time, until one
+    /// of them succeeds.
     pub(crate) fn end_halt(&mut self) {
         if self.active_halt().is_some() {
             self.state = RolloutState::Canary;
@@ -211,11 +221,15 @@ impl Rollout {
         });
     }
 
-    /// Requires every host to confirm its state after a restore from backup. `index` is the index
-    /// or revision from which the restored keyspace continues counting.
+    /// Updates the rollout after a restore from backup, so that every host must report its state
+    /// again.
+    ///
+    /// `index` is the v2 index or v3 revision at which the restored keyspace continues. `revision`
+    /// is the revision of the rollout and drain records.
     pub(crate) fn recover(&mut self, index: u64, revision: u64) {
-        // Advance the halt's index to the restore point. A host may still have a later version of
-        // the keys that the restore has erased, and that version must not be mistaken for a fix.
+        // Extend the halt to all versions of the keys from before the restore. A host may still
+        // have a version that is newer than the backup, and that version must not be mistaken for a
+        // fix.
         if let RolloutState::Halted { halt } = &mut self.state {
             halt.view.index = index.saturating_sub(1);
         }

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::{FleetState, Rollout};
 use crate::fleet::rollout::Group;
 
-/// The replicated records of rollouts, hosts and key changes, both as stored JSON documents and as
-/// a decoded [`FleetState`].
+/// The replicated state of rollouts, hosts and key changes. It is kept both as JSON documents and
+/// decoded into a [`FleetState`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecordTable {
     documents: OrdMap<String, String>,
@@ -21,8 +21,7 @@ pub(crate) struct RecordTable {
     unreadable: OrdSet<String>,
 }
 
-/// The writes and removals of rollout and drain records that one decision of the coordinator
-/// produces.
+/// A batch of writes and removals of rollout and drain records, as decided by the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RecordUpdate {
     /// The revision of the rollout and drain records when the coordinator made its decision. The
@@ -43,7 +42,7 @@ pub(crate) enum RecordName {
 }
 
 impl RecordName {
-    /// Returns the stored form, which is a JSON array of the kind and its parts.
+    /// Encodes the name for storage as a JSON array, such as `["host","w1"]`.
     pub(crate) fn encode(&self) -> String {
         let parts = match self {
             Self::Fleet => json!(["fleet"]),
@@ -78,7 +77,8 @@ impl RecordName {
 }
 
 impl RecordTable {
-    /// Creates the table from the documents of a snapshot or of a migration.
+    /// Creates the table from (record name, JSON document) pairs. They come from a snapshot, or
+    /// from converting the old records when the cluster reaches version 6.
     pub(crate) fn load(
         revision: u64,
         documents: impl IntoIterator<Item = (String, String)>,
@@ -149,7 +149,8 @@ impl RecordTable {
         }
     }
 
-    /// Applies [`FleetState::recover`] after a restore from backup, and rewrites the affected documents.
+    /// Adjusts the state after a restore from backup (see [`FleetState::recover`]), and updates the
+    /// stored JSON of each changed record.
     pub(crate) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
         let mut recovered = self.state.clone();
         recovered.recover(v2_index, v3_revision);
@@ -159,10 +160,10 @@ impl RecordTable {
         }
     }
 
-    /// Moves the records of a renamed member, with its turns and halts.
+    /// Transfers a member's records, including its turns and halts, from the name `old` to `new`.
     ///
-    /// This runs when the log is applied. It edits the documents instead of the decoded records, so that every release
-    /// writes the same bytes.
+    /// Edits the serialized records directly. Every member runs this when it applies the log, and
+    /// decoding and re-encoding could give different bytes on different releases.
     pub(crate) fn rename(&mut self, old: &str, new: &str) {
         let mut has_moved = false;
         for (name, document) in self.documents.clone() {
@@ -311,7 +312,8 @@ fn list_differences<'a, K: Ord, V: PartialEq>(
         .filter(|(_, before, after)| before != after)
 }
 
-/// Recursively copies into `new` the fields that this release does not know: present in `stored` but absent from `known`.
+/// Preserves the JSON fields that this release does not know, by copying them recursively from
+/// `stored` to `new`. A field is unknown if it is in `stored` but not in `known`.
 fn copy_unknown_fields(stored: &Value, known: &Value, new: &mut Value) {
     let (Value::Object(stored), Value::Object(known), Value::Object(new)) = (stored, known, new)
     else {

@@ -52,8 +52,8 @@ fn find_succeeded<'a>(
 
     let mut passed = Vec::new();
     for (host, participant) in &rollout.participants {
-        // Skip hosts with faults unrelated to the change. If they counted, no newer version of the
-        // keys would ever succeed on all hosts.
+        // Skip hosts with faults that the change did not cause. Otherwise, one broken host would
+        // keep every new version of the keys from counting as successful on all hosts.
         let was_down = matches!(
             participant.watch,
             Some(Watch::Down {
@@ -88,8 +88,9 @@ fn find_succeeded<'a>(
         passed.push(participant.passed.as_ref()?);
     }
 
-    // Hosts may read the same values at different indices. Use the newest version if all hosts have the same values, and
-    // the oldest version otherwise.
+    // Return the version that all hosts have reached, which is normally the oldest. If the versions
+    // differ only in their index and not in their values, all hosts have in effect reached the
+    // newest.
     let newest = passed.iter().max_by_key(|view| view.index)?;
     if passed.iter().all(|view| view.has_values_of(newest)) {
         return Some(newest);

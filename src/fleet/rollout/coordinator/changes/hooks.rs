@@ -123,8 +123,9 @@ impl<'a> KnownHook<'a> {
         registrations.any(|(group, _)| group.api == self.group.api && group.hook == self.group.hook)
     }
 
-    /// Returns why the host refused to load the hook definition in `group.key`. Returns `None`
-    /// unless `self` stands for the loading of a definition through `hooks-from`.
+    /// Returns why the host refused to load the hook definition stored in `group.key`. Applies only
+    /// to the `hooks-from` pseudo hook, which tracks the loading of definitions. Returns `None` for
+    /// real hooks.
     pub(super) fn find_rejection(&self) -> Option<&'a RejectedHook> {
         let mut rejected = self.loading_source()?.rejected.iter();
         rejected.find(|hook| hook.key == self.group.key)
@@ -134,8 +135,8 @@ impl<'a> KnownHook<'a> {
         self.fleet.reports.hosts.get(self.host)
     }
 
-    /// Returns the host's `hooks-from` status, if this entry tracks the loading of a hook definition rather than a
-    /// running hook.
+    /// Returns the status of the host's `hooks-from` loader, which reads hook definitions from
+    /// keys. Returns `None` if `self` stands for an ordinary hook instead of the loader.
     fn loading_source(&self) -> Option<&'a HookSource> {
         if self.group.hook != SOURCE_NAME || self.reported.is_some() {
             return None;
@@ -211,9 +212,9 @@ impl<'a> KnownHook<'a> {
             return self.at(HookStage::Removed);
         };
 
-        // Do not count the change as applied if the hook's current failure predates the change.
-        // Checking `applied` is not enough, because an edited `verify` can fail on keys that were
-        // already applied.
+        // Do not count the change as applied if the hook has been failing since before the change.
+        // `progress.applied` does not rule that out: after the hook's `verify` command is edited,
+        // it can fail on keys that were already applied.
         let was_failing = progress
             .failure
             .as_ref()
@@ -233,8 +234,8 @@ impl<'a> KnownHook<'a> {
     }
 
     fn rate_load(&self, source: &HookSource, since: u64) -> HookResult {
-        // Check first whether the host has stopped reporting. Even if it has loaded the hook's
-        // definition, it may never have run the hook.
+        // Check for a host that has stopped reporting before checking its progress. The host may
+        // have loaded the hook's definition, and then died before running the hook.
         if self.is_silent() {
             return self.at(HookStage::Silent);
         }
@@ -254,8 +255,8 @@ impl<'a> KnownHook<'a> {
         }
     }
 
-    /// Returns how far a hook has got with the change made just after index `since`, judging by the
-    /// attempts that its host reported.
+    /// Determines a hook's stage in applying a change, from the attempts that its host has
+    /// reported. `since` is the store index just before the change.
     fn rate_attempts(&self, progress: &HookProgress, since: u64) -> HookResult {
         if let Some(reason) = &progress.inability {
             return self.because(HookStage::Unable, reason);
@@ -278,9 +279,8 @@ impl<'a> KnownHook<'a> {
         let has_applied = participant.applied_index > Some(since);
         let fault = find_service_fault(state, self.host, participant);
 
-        // Determine whether the change has already succeeded on all hosts (`is_proven`). If so, it
-        // counts as applied even if this hook is failing now, because that failure belongs to a
-        // later change.
+        // Check whether the change has already succeeded on all hosts. If so, report it as applied
+        // even if this hook is failing now, because a later change must have caused that failure.
         let is_set_aside = participant.set_aside().is_some();
         let is_down = fault.as_ref().is_some_and(|fault| fault.is_final);
         let was_rolled_back =
@@ -325,12 +325,13 @@ impl<'a> KnownHook<'a> {
     /// Returns the key of a service instance that failed after the host applied a change. `since`
     /// is the index just before that change.
     ///
-    /// A rollout stops monitoring services when it ends. This catches later failures, while other
-    /// hooks are still applying the same change.
+    /// A rollout stops monitoring services when it ends, but other hooks may still be applying the
+    /// same change. This function detects services that fail in the meantime.
     pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
         let (_, participant) = self.registered?;
 
-        // Include a host that gave up a later turn without using it, because it still runs this change's files.
+        // Also consider a host that was granted a later turn but did not use it, because that host
+        // still has the files from this change.
         let has_passed_turn = participant.applied_index >= Some(participant.began_index);
         let has_returned_turn = !has_passed_turn
             && participant.state.phase() == Phase::Waiting
@@ -357,7 +358,8 @@ impl<'a> KnownHook<'a> {
             .map(|(key, _)| key.clone())
     }
 
-    /// Returns the progress of a running hook that has not yet succeeded with the change made just after index `since`.
+    /// Returns the progress of a running hook that has yet to apply a key change successfully.
+    /// `since` is the store index just before that change.
     fn rate_turn(&self, rollout: &Rollout, participant: &Participant, since: u64) -> HookResult {
         let phase = participant.state.phase();
         let latest = participant.wanted().unwrap_or(&participant.view);
@@ -393,9 +395,9 @@ impl<'a> KnownHook<'a> {
             }
         }
 
-        // Report `Halted` for a new host that has fallen back to the last good values because the
-        // change is halted. Reporting its actual phase could leave the change pending forever,
-        // because the host may keep retrying those values.
+        // During a halt, a new host applies the last good values instead of this change. Report
+        // that host as `Halted` too. It may retry the old values forever, which would keep the
+        // change pending.
         let is_change_halted = rollout
             .active_halt()
             .is_some_and(|halt| halt.view.index > since && !halt.is_of_file);
@@ -414,7 +416,8 @@ impl<'a> KnownHook<'a> {
         }
     }
 
-    /// Returns why a participant cannot attempt the change that was made just after index `since`.
+    /// Returns the reason why the hook cannot attempt a change, or `None` if it can. `since` is the
+    /// store index just before the change.
     pub(super) fn find_inability<'p>(
         &'p self,
         participant: &'p Participant,

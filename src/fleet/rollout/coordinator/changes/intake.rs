@@ -1,4 +1,5 @@
-//! Creation of records for the key changes that have entered the history since the coordinator's last decision.
+//! Starts tracking new key changes: creates a record for each one that the history has gained since
+//! the coordinator's last decision.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +10,15 @@ use crate::fleet::rollout::coordinator::observations::Observations;
 use crate::fleet::rollout::coordinator::pauses;
 use crate::fleet::rollout::state::{ChangeRecord, FleetState, Replacement};
 
-/// The maximum number of change records kept for `apply` and `undo` operations.
+/// The maximum number of `apply` and `undo` operations whose rollout outcomes are kept.
 const APPLIES_MAX: usize = 256;
 
 /// The maximum number of change records kept for ordinary writes. They have their own limit, so
 /// that a burst of writes cannot evict the records of `apply` and `undo`.
 const WRITES_MAX: usize = 64;
 
-/// The maximum age of a key change, in seconds, when the coordinator first reads the history. It
-/// does not track the outcome of older changes.
+/// The time span, in seconds, that the coordinator looks back when it reads the change history for
+/// the first time. The outcome of older changes is not tracked.
 const FIRST_CHANGE_AGE_MAX: u64 = 10 * 60;
 
 /// Creates a record for each new key change that a hook watches. If a new change overwrites a
@@ -81,7 +82,8 @@ pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
     drop_old_records(state);
 }
 
-/// Adds newly reported hooks to the change records that were created while some hosts' reports were missing.
+/// Updates the list of affected hooks for each change in progress that was recorded before all
+/// hosts had reported their hooks.
 fn complete_coverage(state: &mut FleetState, fleet: FleetHooks<'_>, observed: &Observations<'_>) {
     let incomplete = fleet
         .state
@@ -145,7 +147,8 @@ fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChan
     });
 }
 
-/// Evicts change records beyond the limits, starting with the oldest finished changes.
+/// Evicts change records until they are within `WRITES_MAX` and `APPLIES_MAX`. Finished changes are
+/// evicted first, starting with the oldest.
 fn drop_old_records(state: &mut FleetState) {
     for (is_write, limit) in [(true, WRITES_MAX), (false, APPLIES_MAX)] {
         let mut records: Vec<(bool, u64)> = state

@@ -1,9 +1,12 @@
-//! The outcome of each change of keys, and its automatic undo.
+//! Decides whether each change of keys has succeeded or failed, and whether to undo it
+//! automatically.
 //!
 //! - `intake` reads new changes from the history, and records which hooks watch their keys.
-//! - `sources` adds the hooks whose definitions a change modifies.
-//! - `hooks` determines each hook's progress, and `trials` remembers its earlier attempts.
-//! - `suspects` lists the possible causes of a failure since the rollout's last success, its `baseline`.
+//! - `sources` handles changes that modify hook definitions.
+//! - `hooks` determines each hook's progress.
+//! - `trials` remembers each hook's earlier attempts.
+//! - `baseline` tracks the last version of the keys that succeeded on all hosts.
+//! - `suspects` lists the possible causes of a failure.
 //! - `verdict` decides the outcome.
 
 mod baseline;
@@ -46,8 +49,9 @@ pub(super) fn observe(
         fleet.cover_loaded_hooks(&mut change);
         trials::observe(&mut change, fleet);
 
-        // Once an undo is scheduled, leave the remaining changes to the next decision, because the undo alters which
-        // changes can be blamed for a failure.
+        // Stop deciding outcomes once an undo is scheduled, because the undo affects which changes
+        // can be blamed for a failure. The remaining changes are evaluated in the coordinator's
+        // next pass.
         if undo.is_none() {
             let judge = Judge {
                 id,
@@ -75,9 +79,9 @@ pub(super) fn observe(
         }
     }
 
-    // A change may have just finished, so update each rollout's baseline (the keys that last
-    // succeeded on all hosts) again. Do so now, because another change may start before the next
-    // decision. While a change is in progress, a hook that cannot run blocks the update.
+    // A change may have just finished, so record which version of the keys has now succeeded on all
+    // hosts. Do not leave this for later: once another change is in progress, a hook that cannot
+    // run would block the update.
     if evidence.has_fresh_reports && state.changes != before.changes {
         baseline::advance(state, observed.hook_reports);
     }
@@ -86,8 +90,8 @@ pub(super) fn observe(
     undo
 }
 
-/// Records how each host's rollback has ended, in the results of changes that finished while that
-/// rollback was still running.
+/// Updates the results of finished changes that still show a host as rolling back, once that
+/// rollback has ended. A change's outcome can become final before its rollbacks do.
 fn note_rollbacks(state: &mut FleetState, before: &FleetState) {
     for (id, change) in &before.changes {
         for (position, result) in change.exceptions.iter().enumerate() {

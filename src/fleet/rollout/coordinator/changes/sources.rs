@@ -1,8 +1,8 @@
 //! Tracks changes to the keys that store hook definitions.
 //!
-//! A host must load a definition before the hook can run. The change's record tracks this loading
-//! step as a pseudo-hook named [`SOURCE_NAME`]. Once the host reports that it has loaded the
-//! definition, the record tracks the real hook, which the same report lists.
+//! A host applies such a change in two steps: it loads the definition, and then runs the hook. The
+//! first step is tracked as a pseudo-hook named [`SOURCE_NAME`]. Once the host reports the
+//! definition as loaded, the real hook is tracked instead.
 
 use super::hooks::FleetHooks;
 use crate::fleet::hook_source::{HookSource, SOURCE_NAME};
@@ -21,11 +21,12 @@ impl<'a> FleetHooks<'a> {
             .map(|(_, source)| to_scope(source, &source.prefixes))
     }
 
-    /// Returns each host's progress in loading the current hook definitions. A host has one result
-    /// for each of its `hooks-from` prefixes, and one for each definition that it rejected.
-    /// `is_selected` filters both kinds.
+    /// Returns each host's progress in loading the current hook definitions. There is one result
+    /// for each of the host's `hooks-from` prefixes, and one for each definition that it rejected.
     ///
-    /// `find_since` returns the index just before the last change to the given keys.
+    /// - `is_selected` chooses which prefixes and definitions to include.
+    /// - `find_since` returns the store index just before the last change to a prefix or
+    ///   definition.
     pub(crate) fn rate_sources(
         self,
         is_selected: impl Fn(&KeyScope) -> bool,
@@ -46,8 +47,8 @@ impl<'a> FleetHooks<'a> {
         results
     }
 
-    /// Adds a condition for success to `record`: each host must load the hook definitions that
-    /// `change` modifies.
+    /// Records that `change` succeeds only once the hosts have loaded the hook definitions that it
+    /// modifies.
     pub(super) fn cover_loads(self, record: &mut ChangeRecord, change: &KeyChange) {
         for (host, source) in self.list_sources() {
             let scope = to_scope(source, &source.prefixes);
@@ -65,8 +66,9 @@ impl<'a> FleetHooks<'a> {
         }
     }
 
-    /// Adds a condition for success to `record`: the state hooks that hosts have loaded from the
-    /// changed definitions must apply the change too.
+    /// Handles a change that edits hook definitions stored in keys. Adds the state hooks loaded
+    /// from those definitions to `record`, so that the change succeeds only after they have applied
+    /// it.
     pub(super) fn cover_loaded_hooks(self, record: &mut ChangeRecord) {
         let mut loaded = Vec::new();
 

@@ -33,8 +33,8 @@ pub(super) struct Inquiry {
     pub(super) suspects: Vec<Suspect>,
     /// The changes that have been undone, as (change, undo) pairs.
     undone: Vec<(KeyChange, KeyChange)>,
-    /// The index just before the key that defines the hook was created. `None` if the search of the
-    /// history did not reach that change.
+    /// The store index just before the hook was added, for a hook that is defined in a key. `None`
+    /// if that addition is not among the recent changes that were examined.
     added_after: Option<u64>,
 }
 
@@ -65,9 +65,9 @@ impl<'a> Incident<'a> {
         let has_local_edit = hook.hook_key().is_none() && (halt.is_of_file || has_edited_file);
         let has_edited_template = hook.progress().is_some_and(|progress| progress.is_edited);
 
-        // Find the index at which the rollout last succeeded. Estimate it from the hosts' records
-        // if it is unknown, as for a rollout that was halted during the upgrade to cluster version
-        // 6.
+        // Find the index at which the rollout last succeeded. If none is recorded, estimate it from
+        // the versions that the hosts have applied. This happens if the rollout was halted during
+        // the upgrade to cluster version 6.
         let baseline = if rollout.succeeded_index() == 0 {
             let applied = rollout
                 .participants
@@ -82,8 +82,9 @@ impl<'a> Incident<'a> {
             rollout.succeeded_index()
         };
 
-        // Use the index of the host's latest failure if it is newer than the halt's index. When a hook is removed and added
-        // again, its new halt still carries the index of the earlier failure.
+        // For a hook that is stored in a key, prefer the index of the host's latest failure. The
+        // halt's index can be out of date: if the hook was removed and added again, the halt still
+        // has the index from before the removal.
         let mut index = halt.view.index;
         if let Some((_, participant)) = hook.registered
             && hook.hook_key().is_some()
@@ -104,8 +105,8 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// Returns the failure in the hook's report. Returns `None` if there is no failure, or if the
-    /// hook has a `rollout` setting.
+    /// Returns the failure that a hook without `rollout` has reported in its status, if any.
+    /// Returns `None` for a hook with `rollout`.
     pub(super) fn of_report(hook: KnownHook<'a>) -> Option<Self> {
         let reported = hook.reported?;
         let progress = &reported.progress;
@@ -126,9 +127,9 @@ impl<'a> Incident<'a> {
         })
     }
 
-    /// Describes the host's rejection of a hook definition as a failure to investigate. Returns
-    /// `None` if there is no rejection, or if a local hook merely overrides the definition. `since`
-    /// is the index just before the definition changed.
+    /// Creates an incident for a hook definition that the host has refused to load. `since` is the
+    /// index just before the definition changed. Returns `None` if the definition was accepted, or
+    /// is merely overridden by a local hook.
     pub(super) fn of_load(hook: KnownHook<'a>, since: u64) -> Option<Self> {
         let rejected = hook.find_rejection()?;
         if rejected.kind == Rejection::Shadowed {
@@ -164,7 +165,8 @@ impl<'a> Incident<'a> {
             .filter(|oldest| self.is_added_by(oldest))
             .map(|oldest| oldest.since);
 
-        // Let a change and its undo cancel out. An undo of that undo then counts as a change of its own.
+        // Drop each change that was undone, together with its undo. If the undo was itself undone,
+        // treat the second undo as a new change.
         let mut standing: Vec<KeyChange> = Vec::new();
         let mut undone = Vec::new();
         for change in changes.into_iter().rev() {
@@ -218,8 +220,9 @@ impl<'a> Incident<'a> {
 
         let mut changes = Vec::new();
         for change in watched.take(CHANGES_MAX) {
-            // Stop at the newest change that succeeded. Stopping at `baseline` is not enough,
-            // because that index lags behind if only some hosts watch the changed keys.
+            // Stop at the newest change that succeeded. It can be newer than `baseline` (the
+            // rollout's last recorded success), which lags behind if only some hosts watch the
+            // changed keys.
             let has_succeeded = state
                 .changes
                 .get(&change.id)
@@ -243,23 +246,25 @@ impl<'a> Incident<'a> {
         values.is_some_and(|values| values.before.is_none())
     }
 
-    /// Returns whether `change` introduced the hook. If so, no earlier change can have caused the
-    /// hook's failure.
+    /// Returns whether `change` created the hook's definition key, or updated the definition of a
+    /// hook that has never succeeded. If so, no earlier change can have caused the hook's failure.
     fn is_introduced_by(&self, change: &KeyChange) -> bool {
         let Some(values) = self.hook.hook_key().and_then(|key| change.keys.get(key)) else {
             return false;
         };
 
-        // Also treat the hook as new if it has no recorded success (`baseline` is 0). This happens
-        // when its definition changes the first key to watch, or when a rejected definition is
-        // fixed.
+        // Also treat the hook as new if it has never succeeded (`baseline` is 0). An existing hook
+        // gets into that state when an edit replaces its first watched key, or fixes a definition
+        // that was rejected.
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }
 }
 
 impl Inquiry {
-    /// Returns whether a failure at `index` is obsolete, because its change was undone or the hook has since been recreated.
+    /// Returns whether a hook's failure at store index `index` no longer matters. That is so if the
+    /// keys then included a change that has since been undone, or if the hook has since been
+    /// recreated.
     pub(super) fn is_outdated(&self, index: u64) -> bool {
         self.has_undone_change_at(index) || self.added_after >= Some(index)
     }

@@ -17,18 +17,20 @@ use crate::fleet::rollout::{
     AutomaticUndo, ChangeOutcome, HookResult, HookStage, Supersession, Suspect,
 };
 
-/// The delay before a change's outcome becomes final, if a hook has failed for a reason that is not
-/// blamed on the change. It gives the hook time to retry.
+/// The time that a failed hook gets to retry before a change's outcome becomes final. Applies only
+/// if the failure is not blamed on the change.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
-/// The grace period before a change fails because a hook cannot run. The hook may be restarting or reconnecting.
+/// The time for which a hook may be unable to run before the key change counts as failed. It allows
+/// for a restart or a reconnection.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
-/// The maximum wait for stalled hooks before the outcome of a key change is decided. It is longer
-/// than a failed service takes to halt a rollout, so that the halt is recorded before the outcome.
+/// The maximum wait for stalled hooks before the outcome of a key change is decided. It leaves
+/// enough time for a service failure to halt the rollout first, so that the outcome reflects the
+/// halt.
 const STALL_LIMIT: Duration = Duration::from_secs(120);
 
-/// A change in progress, with the data needed to decide its outcome.
+/// The inputs for deciding the outcome of a key change that hooks are still applying.
 pub(super) struct Judge<'a> {
     pub(super) id: u64,
     pub(super) change: &'a ChangeRecord,
@@ -36,14 +38,13 @@ pub(super) struct Judge<'a> {
     pub(super) evidence: &'a Evidence<'a>,
 }
 
-/// The final outcome of a change, and the hooks that have not applied the change.
+/// The coordinator's final judgement of a key change.
 pub(super) struct Verdict {
     pub(super) outcome: ChangeOutcome,
-    /// The hooks that have not applied the change.
     pub(super) exceptions: Vec<HookResult>,
 }
 
-/// A hook failure that the change under evaluation may have caused, with all its possible causes.
+/// A hook failure and its possible causes, found while deciding the outcome of a change.
 struct Finding<'a> {
     incident: Incident<'a>,
     suspects: Vec<Suspect>,
@@ -110,7 +111,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Returns whether all hooks have finished, and are unlikely to try again.
+    /// Returns whether all hooks have finished with the change, and any grace period for a retry or
+    /// restart has passed.
     fn has_settled(&self, results: &[HookResult], timers: &mut Timers) -> bool {
         let has_stage = |stage| results.iter().any(|result| result.stage == stage);
         let may_miss_hook = self.change.lacks_reports
@@ -142,8 +144,8 @@ impl<'a> Judge<'a> {
             };
         };
 
-        // Report a failure instead of "superseded" if only this change is to blame: the later change left the bad
-        // values in place.
+        // A later change has superseded this one. Still report a failure if this change alone is to
+        // blame, because the later change has then left its bad values in place.
         if !later.is_reversal && self.is_sole_suspect(findings) {
             return self.describe_failure(results, findings);
         }
@@ -272,8 +274,8 @@ impl<'a> Judge<'a> {
             })
             .collect();
 
-        // Include a halt that has ended too. If the keys change again before a host reports its
-        // failure, the halt for that failure is stored as already ended.
+        // Include ended halts too. If the keys change again before a host reports its failure, that
+        // failure is recorded only as an ended halt.
         if let Some(rollout) = self.fleet.state.rollouts.get(group) {
             incidents.extend(
                 rollout

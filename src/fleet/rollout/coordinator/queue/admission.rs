@@ -14,7 +14,7 @@ use crate::fleet::rollout::{Group, ListedBlocker, Obstacle, OutCause, Verdict};
 /// The coordinator's verdict on a request, with its explanation.
 pub(crate) struct Answer {
     pub(crate) verdict: Verdict,
-    /// The cause of a wait, or a warning about an accepted request.
+    /// The reason why the requester must wait or, if the request was accepted, a warning.
     pub(crate) blocker: Option<ListedBlocker>,
     /// The keys of the service instances that take over traffic while the requesting host is down.
     pub(crate) substitutes: Vec<String>,
@@ -37,9 +37,11 @@ impl Answer {
     }
 }
 
-/// Decides whether the queued turn or reboot `id` may begin. If so, updates the earlier requests
-/// that `id` overtakes. `is_overdue` means that the requester has timed out waiting for a
-/// higher-priority host.
+/// Decides whether the queued turn or reboot `id` may begin. If so, also updates the queue entries
+/// of the earlier requests that it overtakes.
+///
+/// `is_overdue` means that the requester has waited too long for a host ahead of it, and may skip
+/// that host.
 pub(in crate::fleet::rollout::coordinator) fn admit(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -61,11 +63,12 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
 
     for ((host, group), is_ready) in queue.list_overtaken(id) {
         update_ticket(state, host, group, |ticket| match absent {
-            // Drop an earlier request whose host was free to begin but did not. That host has made
-            // the current requester wait until its timeout.
+            // Drop this earlier request, because its host was allowed to begin but did not. The
+            // requester `id` has already timed out waiting for it.
             Some(_) if is_ready => None,
-            // Keep this earlier request, which is blocked, but reset its overtake count so that
-            // later requests need not wait for it. The host that blocks it may be dead.
+            // Keep this earlier request, because it was not allowed to begin. Reset its `overtaken`
+            // count, because a high count makes later requests wait for it. That wait might never
+            // end, since the host that blocks the request may be dead.
             Some(_) => Some(Ticket::new(ticket.number)),
             None => Some(Ticket {
                 overtaken: ticket.overtaken.saturating_add(1).min(OVERTAKEN_MAX),
@@ -94,8 +97,8 @@ fn skip_absent_host(
     granted: WaiterId<'_>,
     absent: &str,
 ) {
-    // Suspend the requests that are queued behind the absent host, because their hosts may be down
-    // too. A host that is running repeats its request, and keeps its place in the queue.
+    // Suspend the turn requests that were waiting for `absent`, because their senders may be down
+    // too. A sender that is alive repeats its request, and keeps its place in the queue.
     for (&(host, group), verdict) in &queue.verdicts {
         let is_behind = matches!(verdict, Some(Blocker::Obstacle(Obstacle::Precedence { host })) if host == absent);
         if is_behind && group.is_some() {
@@ -137,12 +140,13 @@ fn update_ticket(
 }
 
 impl<'a> Queue<'a> {
-    /// Decides whether an operator may drain `host` now.
+    /// Decides whether an operator may drain `host` now. The drain must wait in two cases:
     ///
-    /// The drain must wait while a load balancer's hook is failing. It must also wait if `host` has
-    /// the last healthy instance of a service and another instance is about to return. If no
-    /// instance is about to return, the drain succeeds with a warning, because scripts expect a
-    /// drain to succeed.
+    /// - A load balancer's hook is failing.
+    /// - `host` has the last healthy instance of a service, and another instance will soon be back.
+    ///
+    /// If no other instance is expected back, the drain proceeds with a warning, because scripts
+    /// rely on drains succeeding.
     pub(crate) fn check_drain(&self, host: &'a str, is_forced: bool) -> Answer {
         let planned = Disruption::of_host(host, DisruptionKind::Drained);
         let others: Vec<_> = self
@@ -209,11 +213,11 @@ impl<'a> Queue<'a> {
             .collect()
     }
 
-    /// Lists the earlier requests that granting `id` would overtake. Each is paired with `true` if
-    /// it is ready to begin, or `false` if it is blocked.
+    /// Lists the competing requests that are ahead of `id` in the queue. Each is paired with `true`
+    /// if it is ready to begin, or `false` if it is blocked.
     ///
-    /// A blocked request is listed only if it is the first in its rollout and is blocked only
-    /// temporarily.
+    /// Omits a blocked request, unless its blocker is temporary and it is the first request of its
+    /// rollout.
     fn list_overtaken(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
         let Some(granted) = self
             .waiters

@@ -87,12 +87,12 @@ impl Queue<'_> {
         }
     }
 
-    /// Finds a second blocker for the request `id` while it is queued behind a host that keeps
-    /// failing its turns. Returns one if the request would take down the last healthy instance of a
-    /// service.
+    /// Looks for a further reason to block request `id` while it waits for a host that keeps
+    /// failing its turns. Returns a blocker if the request would take down a service's last healthy
+    /// instance.
     ///
-    /// Without this check, two failing hosts could alternate turns forever, and the wait would
-    /// never be reported as stuck.
+    /// Without this check, two failing hosts could take turns forever, and the wait would never be
+    /// reported as stuck.
     fn find_hidden_blocker(&self, id: WaiterId<'_>, blocker: &Blocker) -> Option<Blocker> {
         let Blocker::Obstacle(Obstacle::Busy { host: holder, .. }) = blocker else {
             return None;
@@ -119,8 +119,8 @@ impl Queue<'_> {
         })
     }
 
-    /// Returns whether the wait needs intervention, because no pending turn or reboot can clear
-    /// `blocker`. Returns false for halts and failed hosts, which are reported separately.
+    /// Returns whether `blocker` needs an operator, meaning that no pending turn or reboot can
+    /// clear it. Returns false for halts and failed hosts, which are reported separately.
     fn is_stuck(&self, blocker: &Blocker, group: Option<&Group>) -> bool {
         match blocker {
             Blocker::FailingFollower { .. } | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,
@@ -140,9 +140,9 @@ impl Queue<'_> {
             Blocker::Obstacle(Obstacle::Busy { host, .. } | Obstacle::Out { host, .. })
             | Blocker::Canary { host } => !self.is_progressing(host),
 
-            // A service has failed on a host that applied the change. Count the wait as stuck only
-            // if the service also failed on hosts without the change. If it did not, the wait soon
-            // ends with a halt or with the service's recovery.
+            // A service has failed on a host that applied the change. Normally the wait ends soon,
+            // with a halt or with the service's recovery. It is stuck only if the service has also
+            // failed on hosts without the change.
             Blocker::LostService { host, .. } => {
                 let updated = group.and_then(|group| self.state.participant(host, group));
                 updated.is_some_and(|updated| {
@@ -173,8 +173,8 @@ impl Queue<'_> {
         Some(group)
     }
 
-    /// Returns whether `host` may return to service without intervention: it is in a turn or a
-    /// reboot, is about to begin either, or is waiting for its services to come back.
+    /// Returns whether `host` may return to service without intervention. This is the case just
+    /// before or during a turn or reboot, and while the host waits for its services to come back.
     fn is_progressing(&self, host: &str) -> bool {
         let is_silent = self.state.is_silent(host);
         let is_at_work =

@@ -10,9 +10,8 @@ use crate::fleet::rollout::{ListedBlocker, Obstacle, OutCause};
 pub(super) enum Blocker {
     /// A reason that older clients also understand, such as a halt or another host's turn.
     Obstacle(Obstacle),
-    /// The waiting host has the last healthy instance of `service`. The field `host` names another
-    /// host, whose instance is unavailable. `cause` is set if a turn, drain or reboot took the
-    /// unavailable instance down.
+    /// The waiting host has the last healthy instance of `service`, because the instance on another
+    /// host (`host`) is unavailable. `cause` is set if that is due to a turn, drain or reboot.
     LastInstance {
         service: String,
         host: String,

@@ -28,8 +28,8 @@ pub(super) struct Disruption<'a> {
     pub(super) hook: Option<Hook<'a>>,
     /// Whether the affected services were already down before the disruption began.
     pub(super) was_down: bool,
-    /// Whether this turn, drain or reboot may delay hosts outside its own rollout. False, for
-    /// example, if the requester merely has read access to the keys.
+    /// Whether this turn, drain or reboot may delay unrelated rollouts. False, for example, for a
+    /// hook that merely has read access to its keys.
     pub(super) is_trusted: bool,
 }
 
@@ -43,7 +43,7 @@ pub(super) enum DisruptionKind {
     Broken,
     Rebooting,
     Drained,
-    /// A drain with this cause has ended, and the host's services are not back yet.
+    /// A drain has ended, but the host's services are not back yet. Holds the drain's cause.
     Returning(Cause),
 }
 

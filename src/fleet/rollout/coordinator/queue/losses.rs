@@ -8,8 +8,9 @@ use crate::fleet::rollout::coordinator::watch::find_doubt;
 use crate::fleet::rollout::state::{Availability, Health};
 
 impl<'a> Safety<'a> {
-    /// Blocks `waiter` if a service is down on a host that has already applied the change. Allows
-    /// turns that may repair a service, such as a return to known-good values.
+    /// Returns a reason for `waiter` to wait if a service is down on a host that has already
+    /// applied the change. Turns that may repair a service, such as a return to known-good values,
+    /// are exempt.
     pub(super) fn check_updated_hosts(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
         let Hook {
             group,
@@ -40,8 +41,8 @@ impl<'a> Safety<'a> {
             .or_insert_with(find_loss)
             .clone()?;
 
-        // Do not block a return to known-good values, unless the host that lost its service was
-        // running exactly those values.
+        // Let the host go back to known-good values even though another host has lost its service.
+        // Block it only if the service was lost with those very values.
         let wanted = participant.wanted()?;
         let is_undo = rollout.is_known_good(wanted)
             && !rollout

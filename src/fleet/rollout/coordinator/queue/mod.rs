@@ -35,12 +35,15 @@ use crate::fleet::rollout::{
     Cause, Group, ListAnnounced, Obstacle, OutCause, QueuePlace, QueueStatus, TurnTerms,
 };
 
-/// The number of times that a blocked request may be overtaken before later requests must wait for
-/// it. With a limit of 0, the queued requests of a hook that runs on every host would delay all
+/// The number of later requests that may overtake a blocked request. After that, later requests
+/// must wait for it.
+///
+/// Overtaking is allowed so that a rollout with a queued request from every host does not delay all
 /// other rollouts.
 const OVERTAKEN_MAX: u8 = 8;
 
-/// A snapshot of the queued turns and reboots, with whether each may begin or what blocks it.
+/// A snapshot of the queued turns and reboots. For each request, it records what blocks the
+/// request, if anything.
 pub(crate) struct Queue<'a> {
     pub(super) state: &'a FleetState,
     safety: Safety<'a>,
@@ -54,7 +57,8 @@ pub(crate) struct Queue<'a> {
 struct Plan<'a, 'q> {
     disruptions: Vec<Disruption<'a>>,
     ready: Vec<&'q Waiter<'a>>,
-    /// The blocked requests that have been overtaken `OVERTAKEN_MAX` times.
+    /// The blocked requests that have let `OVERTAKEN_MAX` later requests go first. Further
+    /// competing requests must wait for them.
     starving: Vec<&'q Waiter<'a>>,
 }
 
@@ -123,7 +127,8 @@ impl<'a> Queue<'a> {
         }
     }
 
-    /// Lists the hosts whose services may be down, once per cause. Operator drains are excluded.
+    /// Lists the hosts whose services may be down, each with the cause. A host with several causes
+    /// appears several times. Drains requested by an operator are omitted.
     pub(super) fn list_out(&self) -> impl Iterator<Item = (&'a str, OutCause)> {
         self.disruptions
             .iter()
@@ -158,12 +163,12 @@ impl<'a> Queue<'a> {
         })
     }
 
-    /// Returns why `waiter` must wait, given the earlier requests in `plan`, or `None` if it may
-    /// begin. A request that may begin normally reserves a place in `plan`, so that later requests
-    /// count its host as out of service.
+    /// Returns why `waiter` must wait, given the earlier requests in `plan`. Returns `None` if it
+    /// may begin, and then usually adds it to `plan`, so that later requests count its host as out
+    /// of service.
     fn schedule<'q>(&self, waiter: &'q Waiter<'a>, plan: &mut Plan<'a, 'q>) -> Option<Blocker> {
-        // A queued reboot reserves no capacity while another host is rebooting, because the queued
-        // host could not get the reboot lock anyway.
+        // While another host is rebooting, do not count a host with a queued reboot as out of
+        // service, because it cannot get the reboot lock yet.
         let is_reboot = |other: &Disruption<'_>| {
             other.is_trusted
                 && matches!(
@@ -210,8 +215,8 @@ impl<'a> Queue<'a> {
         })
     }
 
-    /// Returns a host that must go first, even though it would be safe for `waiter` to begin now.
-    /// `plan` must already include `waiter`.
+    /// Returns a host that has priority over `waiter`, if any. Call this after `waiter` has passed
+    /// the safety checks and has been added to `plan`.
     fn find_precedence(&self, waiter: &Waiter<'a>, plan: &Plan<'a, '_>) -> Option<&'a str> {
         let mut in_other_rollouts = plan
             .ready
@@ -223,7 +228,8 @@ impl<'a> Queue<'a> {
             return Some(blocked.planned.host);
         }
 
-        // Do not delay a host that is already out of service, because the others may be waiting for its return.
+        // Do not make `waiter` yield to other hosts if it is already out of service. Those hosts
+        // may be waiting for it to come back.
         let is_out = self.disruptions.iter().any(|own| {
             own.host == waiter.planned.host
                 && (own.is_return() || own.kind == DisruptionKind::Broken)
@@ -241,8 +247,8 @@ impl<'a> Queue<'a> {
             .or_else(|| self.find_expected_host(waiter))
     }
 
-    /// Returns a host in the same rollout that should apply the change before `waiter`, but has not
-    /// yet requested a turn for it.
+    /// Returns a host of the same rollout that should apply the change before `waiter` does, but
+    /// has not requested its turn yet.
     fn find_expected_host(&self, waiter: &Waiter<'a>) -> Option<&'a str> {
         let Hook {
             rollout,
@@ -283,8 +289,8 @@ impl<'a> Queue<'a> {
         Some(host)
     }
 
-    /// Returns whether starting the queued turn or reboot `later` could delay `earlier`, which is
-    /// ahead of it in the queue.
+    /// Returns whether letting `later` go first could delay `earlier`. Both are turns or reboots
+    /// that wait in the queue.
     fn competes(&self, later: &Waiter<'a>, earlier: &Waiter<'a>) -> bool {
         let are_trusted = later.planned.is_trusted && earlier.planned.is_trusted;
         if !are_trusted && !later.planned.is_in_rollout_of(&earlier.planned) {

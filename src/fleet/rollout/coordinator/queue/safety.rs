@@ -22,8 +22,8 @@ pub(super) struct Safety<'a> {
     services: OnceCell<Services<'a>>,
     /// The instances in `services`, indexed by their announced keys. Several hosts may share a key.
     owners: OnceCell<BTreeMap<&'a str, Vec<Member<'a>>>>,
-    /// A cache with one entry per rollout. The entry holds a blocker if a service has failed on a
-    /// host that already applied the change.
+    /// The cached result of checking each rollout for service failures. The value is `Some` if a
+    /// service has failed on a host that already applied the change.
     pub(super) losses: RefCell<BTreeMap<&'a Group, Option<Blocker>>>,
 }
 
@@ -39,8 +39,8 @@ impl<'a> Safety<'a> {
         }
     }
 
-    /// Returns what forbids a hook to apply its requested values, such as a halt or a pause.
-    /// Service health is checked separately, by `check`.
+    /// Returns a blocker, such as a halt or a pause, if the hook is not allowed to apply the values
+    /// that it has requested. Does not consider service health, which `check` does.
     pub(super) fn check_permission(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
         let host = waiter.planned.host;
         let Hook {
@@ -66,11 +66,11 @@ impl<'a> Safety<'a> {
             return Some(Blocker::Obstacle(Obstacle::Rebooting));
         }
 
-        // If the rollout has continued without this host after its failure, block the host from
-        // repeating the failed change until a retry is granted.
+        // If this host has failed and the rollout has moved on without it, the host needs
+        // permission to retry the same change.
         //
-        // Always allow the retry if the failed change replaced no files, or if the host has nothing
-        // to roll back to.
+        // It needs no permission if the failed attempt replaced no files, or if it has nothing to
+        // roll back to.
         let failure = participant.state.failure()?;
         let request = participant.request.as_ref()?;
         let may_retry =
@@ -120,9 +120,9 @@ impl<'a> Safety<'a> {
             .or_else(|| self.check_redundancy(waiter))
     }
 
-    /// Returns whether `other.host` cannot get its turn until `planned` has repaired a service. In
-    /// that case `other` must not count towards the `at-once` limit, or the two hosts would wait
-    /// for each other.
+    /// Returns whether the host of `other` is waiting for a service that the turn `planned` would
+    /// repair. If so, `other` must not count towards the `at-once` limit, or the two hosts would
+    /// deadlock.
     fn awaits_repair(&self, other: &Disruption<'a>, planned: &Disruption<'a>) -> bool {
         let list_waiting = || {
             self.state
@@ -166,8 +166,9 @@ impl<'a> Safety<'a> {
         is_paused_by_loss || failed_services.any(has_last_instance)
     }
 
-    /// Returns a blocker if too many other hosts are out of service for the waiter's `at-once`
-    /// limit. Turns, failed changes, reboots and hosts returning from a drain can all count.
+    /// Returns a blocker if taking the waiter's host out of service would exceed its `at-once`
+    /// limit. Another host can count as out of service during a turn or a reboot, after a failed
+    /// change, and while it returns from a drain.
     fn check_capacity(
         &self,
         waiter: &Waiter<'a>,
@@ -187,7 +188,8 @@ impl<'a> Safety<'a> {
             return None;
         }
 
-        // If this host is returning from a drain, ignore other returning hosts, so that they do not deadlock.
+        // If this host is returning from a drain, ignore other returning hosts. Two returning hosts
+        // could otherwise wait for each other forever.
         let is_returning = own.iter().any(Disruption::is_return);
         let mut hosts = BTreeSet::new();
         others
@@ -221,9 +223,9 @@ impl<'a> Safety<'a> {
             return hook.rollout.participants.contains_key(disruption.host);
         }
 
-        // The waiting request is for a reboot. Count the disruption only if a hook causes it, and
-        // its host shares a rollout with the host to reboot. Other reboots do not count, because
-        // the reboot lock already limits them.
+        // `waiter` wants to reboot. Count `disruption` against it only if a hook causes the
+        // disruption, and the two hosts share a rollout. Do not count other reboots, because the
+        // reboot lock already limits them.
         let has_both = |rollout: &Rollout| {
             [disruption.host, waiter.planned.host]
                 .into_iter()
@@ -237,9 +239,8 @@ impl<'a> Safety<'a> {
         disruption.hook.is_some() && self.state.rollouts.values().any(has_both)
     }
 
-    /// Returns whether the failed hook `broken` may have taken down a service that `waiter` also
-    /// affects, without the outage being visible. An outage is invisible if the service has no
-    /// announcer.
+    /// Returns whether the failed hook `broken` may have caused an undetected outage of a service
+    /// that `waiter` would also disrupt. Outages go undetected for services without an announcer.
     fn may_hide_outage(&self, broken: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
         if broken.is_in_rollout_of(&waiter.planned) {
             return broken
@@ -285,8 +286,8 @@ impl<'a> Safety<'a> {
                     return None;
                 }
 
-                // Find the instance of this service that is likely to be back first, so that the
-                // blocker can name it.
+                // Find the instance of this service that is likely to recover first, to tell the
+                // operator which instance this host is waiting for.
                 let peers = self
                     .list_peers(planned, service)
                     .filter(|peer| peer.instance.health.is_remembered());
@@ -328,18 +329,20 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns a blocker if a failing hook, such as a load balancer's, would keep routing to an instance that
-    /// `planned` takes down.
+    /// Blocks the turn or reboot `planned` if an instance that it takes down would keep getting
+    /// traffic. This happens when a hook that watches the instance's key, such as a load
+    /// balancer's, is failing.
     pub(super) fn check_followers(&self, planned: &Disruption<'a>) -> Option<Blocker> {
         if !Rule::FollowersConfirm.applies() {
             return None;
         }
 
-        // Also check the instances that this turn has already withdrawn. A load balancer still
-        // routes to them if it rejected an empty backend list.
+        // Also check the instances that this turn has already withdrawn. A load balancer may still
+        // route to them, if its hook failed because the backend list was empty.
         //
-        // Skip a withdrawn instance if its service has no other healthy instance. Waiting would
-        // deadlock, because the backend list stays empty until this turn ends.
+        // Skip a withdrawn instance if no other instance of its service is healthy. Waiting for the
+        // load balancer's hook would deadlock, because the backend list stays empty until this turn
+        // ends.
         let is_in_turn = planned
             .hook
             .is_some_and(|hook| hook.participant.has_turn() && !hook.participant.is_broken());
@@ -363,8 +366,9 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns a blocker while health checks have yet to show whether an affected service is redundant.
-    /// Until then, an outage caused by the turn would be indistinguishable from a failover.
+    /// Returns a blocker if it is not yet known whether an affected service runs on several hosts
+    /// at once, or has just failed over between them. Health checks will settle that. Without the
+    /// answer, an instance that the turn breaks could be mistaken for one that has failed over.
     fn check_redundancy(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
         let planned = &waiter.planned;
         let is_undecided = |instance: &ServiceInstance| {
@@ -404,7 +408,8 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns the key of a healthy instance that can take over the traffic of instance `key` during `planned`.
+    /// Returns the key of a healthy instance that can take over the traffic of instance `key` while
+    /// the `planned` turn, drain or reboot takes it down.
     pub(super) fn find_substitute(
         &self,
         planned: &Disruption<'a>,
@@ -448,9 +453,12 @@ impl<'a> Safety<'a> {
         announced.iter().find(is_substitute).cloned()
     }
 
-    /// Returns whether `key` appears to belong to another host that is still being set up. That
-    /// host is named in the key, is running a hook for the first time, and has not reported the key
-    /// yet.
+    /// Returns whether the service key `key` appears to come from another host that is still being
+    /// set up. This requires that:
+    ///
+    /// - A segment of the key is that host's name.
+    /// - The host is running a hook for the first time.
+    /// - The host has not reported the key yet.
     fn precedes_first_report(&self, key: &str, planned: &Disruption<'a>) -> bool {
         key.split('/')
             .filter(|host| *host != planned.host && self.state.instance(host, key).is_none())
@@ -473,8 +481,9 @@ impl<'a> Safety<'a> {
         })
     }
 
-    /// Returns whether `disruption` prevents `peer` from taking over the traffic of the host that
-    /// `planned` would take down. This can be true even if `peer` is still announced.
+    /// Returns whether `disruption` makes the service instance `peer` unavailable as a substitute
+    /// during the `planned` disruption. An instance can be unavailable even while it is still
+    /// announced.
     fn takes_out(
         &self,
         disruption: &Disruption<'a>,
@@ -485,9 +494,11 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Count `peer` as available if its host is queued behind the host of `planned`, so that the
-        // two hosts do not wait for each other. The host of `planned` is always ahead if its change
-        // has failed, because it may repeat its rollback at any time.
+        // If the peer's host is itself waiting for `planned`, count `peer` as available. The two
+        // hosts would otherwise deadlock.
+        //
+        // A `planned` whose change has failed always goes first, because its host may retry the
+        // rollback at any time.
         let is_waiting = disruption
             .hook
             .is_some_and(|hook| hook.participant.request.is_some())
@@ -500,8 +511,8 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // A failed hook may take a service down at any time by repeating its rollback. Count `peer`
-        // as unavailable for that reason only if the hook is known to affect the peer's service.
+        // A failed hook may retry its rollback at any time, and so take a service down. Count
+        // `peer` as unavailable only if the failed hook is known to affect the peer's service.
         let has_disrupted_peer = disruption
             .hook
             .is_some_and(|hook| hook.participant.disrupted.contains(peer.key));
@@ -512,8 +523,8 @@ impl<'a> Safety<'a> {
             && disruption.affects(peer.key, peer.instance)
     }
 
-    /// Lists the instances of `service` on other hosts. An instance known only from an
-    /// unauthenticated source is listed only if its host is in the same rollout as `planned`.
+    /// Lists the instances of `service` on other hosts. An instance that was reported without
+    /// authentication counts only if its host is in the same rollout as `planned`.
     fn list_peers(
         &self,
         planned: &Disruption<'a>,
@@ -568,8 +579,9 @@ fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blo
         return None;
     }
 
-    // If this host's services are down, count only the hosts that are running a command or a
-    // rollback. Other hosts with a turn may be waiting for this host to recover.
+    // Count the hosts with a turn against the `at-once` limit. If the requester's services are
+    // down, count only the hosts that are running a command or a rollback. The rest may be waiting
+    // for the requester to recover, so counting them could deadlock.
     let mut holders = others
         .iter()
         .filter(|other| other.is_in_rollout_of(planned) && other.holds_turn())

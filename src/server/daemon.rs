@@ -151,7 +151,7 @@ impl Service {
     }
 }
 
-/// A subscription to the state of a [`Service`].
+/// A receiver of status updates from the running server or proxy.
 enum Observed {
     Server(watch::Receiver<Condition>),
     Proxy(watch::Receiver<Route>),
@@ -208,8 +208,8 @@ async fn extend_start() {
     }
 }
 
-/// Sends readiness, status and watchdog keep-alives to the service manager, and reloads on SIGHUP, until the task
-/// is aborted.
+/// Sends readiness, status and watchdog notifications to the service manager, and reloads the
+/// configuration on SIGHUP. Runs until the task is aborted.
 async fn supervise(
     mut condition: Observed,
     mut hangups: signals::Hangups,
@@ -417,9 +417,9 @@ fn describe_member(view: &AppliedState) -> Status {
     }
 }
 
-/// Returns a warning that lists the initial voters that have not joined, if there are any. After a
-/// migration, those hosts may still run the old etcd, whose clients time out because it has no
-/// leader.
+/// Returns a warning that names the initial voters that have not joined, if any. It tells the
+/// operator to stop any old etcd on those hosts, because after a migration that etcd has no leader
+/// and its clients time out.
 pub(super) fn describe_absent(store: &Store) -> Option<String> {
     let names = store.name_missing_voters().join(", ");
     (!names.is_empty()).then(|| {
@@ -430,7 +430,7 @@ pub(super) fn describe_absent(store: &Store) -> Option<String> {
 /// The current configuration, and how to reload it.
 struct Reload<Read> {
     current: MemberConfig,
-    /// The fingerprint of the certificate files at startup.
+    /// The inodes and ctimes of the certificate files at startup, used to detect their replacement.
     certificates: Fingerprint,
     logging: Logging,
     tls: Tls,

@@ -23,8 +23,9 @@ pub(super) fn start(
     leader: watch::Receiver<Option<Member>>,
 ) {
     let (connector, reloads) = if let Some(managed) = &tls.managed {
-        // Authenticate to the members with this host's own certificate. That is safe because only requests from the local
-        // Unix socket are forwarded. Remote requests are not, because a standby cannot check which hosts are enrolled.
+        // Authenticate to the members with this host's certificate. Remote clients cannot borrow
+        // that identity: a standby cannot check who is enrolled, so it forwards only requests from
+        // its local Unix socket.
         let mut connector = managed.tls.connector.clone();
         connector.is_required = true;
         (connector, None)
@@ -76,8 +77,8 @@ fn open_connector(config: &MemberConfig) -> Result<Connector, Error> {
             Connector::open(Trust::Only(ca), identity.cloned())
         }
         (None, peer_ca) => {
-            // Trust the certificates in this host's own certificate file too. The members may use
-            // the same certificate, or a CA from the same chain.
+            // Also trust the certificate chain that this host serves to its own clients. The
+            // members may serve the same certificate, or one from the same CA.
             let own_certificate = config.client_tls.iter().map(|files| files.cert.clone());
             let files: Vec<_> = own_certificate.chain(peer_ca).collect();
             if files.is_empty() {
@@ -88,7 +89,8 @@ fn open_connector(config: &MemberConfig) -> Result<Connector, Error> {
     }
 }
 
-/// Reloads the connector's certificates whenever `reloads` changes. Returns `None` if that channel is absent or closes.
+/// Reloads the connector's certificates whenever `reloads` changes. Runs until that channel closes,
+/// or returns at once if there is none.
 async fn follow_reloads(connector: Connector, reloads: Option<watch::Receiver<u64>>) -> Option<()> {
     let mut reloads = reloads?;
     loop {

@@ -161,8 +161,9 @@ pub(super) fn is_recorded(prepared: &PreparedMember) -> bool {
         || entries.any(|entry| entry.kind == EntryKind::Command && is_host_change(&entry.data))
 }
 
-/// Fails unless the `-tls` mode is set explicitly. Call this for a member whose cluster uses
-/// managed TLS, so that a lost systemd drop-in cannot leave the member's ports unprotected.
+/// Fails unless the options turn managed TLS on, or explicitly turn it off. Call this for a member
+/// whose cluster uses managed TLS. Otherwise, losing the systemd drop-in that sets `-tls` would
+/// silently leave the member's ports unprotected.
 pub(super) fn check_kept(config: &MemberConfig) -> Result<(), Failure> {
     if config.managed.is_on || config.managed.is_declined {
         return Ok(());

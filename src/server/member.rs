@@ -51,7 +51,8 @@ const FORMING_INTERVAL: Duration = Duration::from_millis(20);
 /// The grace period at the end of shutdown for sending the last queued messages.
 const LAST_MESSAGES_WAIT: Duration = Duration::from_millis(50);
 
-/// Maximum wait at shutdown for cancelled lock calls to remove their keys.
+/// Maximum wait at shutdown for cancelled v3 lock requests to remove their keys from the lock
+/// queues.
 const WITHDRAWAL_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Maximum wait for a leadership transfer at shutdown. It must be shorter than the systemd unit's `TimeoutStopSec`.
@@ -68,8 +69,8 @@ pub(super) struct Member {
     /// The task that watches for damage to this member's store. It finishes, with a description of
     /// the damage, only if the member must be replaced.
     damaged: JoinSet<String>,
-    /// The task that watches for a second cluster. It finishes only if this member must stop and
-    /// join that cluster.
+    /// The task that checks whether peers have formed a separate cluster. It finishes only if this
+    /// member must stop and join that other cluster.
     superseded: JoinSet<Failure>,
     /// The task that announces this member's addresses to the cluster, or `None` once it has finished.
     announcing: Option<JoinHandle<Result<(), Refusal>>>,
@@ -221,7 +222,8 @@ impl Member {
         })
     }
 
-    /// Publishes the progress of an etcd migration or a restore on the peer port, for hosts that start later.
+    /// Serves `state`, the progress of a migration from etcd or of a restore, on the peer port.
+    /// Hosts that start later read it there.
     pub(super) fn follow_takeover(&mut self, state: watch::Receiver<Bytes>) {
         self.membership.takeover = Some(state);
     }
@@ -241,7 +243,6 @@ impl Member {
         self.handle.clone()
     }
 
-    /// Returns the request handler for the client port.
     pub(super) fn client_endpoint(&self) -> Endpoint {
         Endpoint::Member(Port::Client, self.pages.clone())
     }
@@ -414,9 +415,11 @@ impl Member {
 
 /// Returns the credentials that this member accepts from joining hosts.
 ///
-/// The discovery token comes from the data directory, even if the options now name a different
-/// token. No discovery token is accepted with managed TLS, or if a peer secret is configured
-/// without `-discovery`.
+/// The accepted discovery token is the one saved in the data directory, not the one in the current
+/// options. No token is accepted in two cases:
+///
+/// - Managed TLS is on.
+/// - A peer secret is set, and `-discovery` is not.
 fn admission_policy(
     config: &MemberConfig,
     directory: &DataDir,
@@ -454,7 +457,6 @@ async fn record_members(known: Arc<KnownMembers>, disk: RealDisk, cluster: Clust
     }
 }
 
-/// Builds the handlers for messages, snapshots and requests from peers.
 fn handlers(inbox: Inbox, disk: &RealDisk, handle: &Handle, answers: Answers) -> Handlers {
     Handlers {
         inbox,
@@ -485,8 +487,8 @@ fn peers(
     )
 }
 
-/// Returns the callback with which the leader handles other members' requests about the liveness of
-/// enrolled hosts.
+/// Returns the callback for messages in which other members relay workers' heartbeats, or ask
+/// whether a worker is alive.
 fn handle_presence(service: Arc<Service>) -> PresenceHandler {
     Arc::new(move |request| service.handle_presence(request))
 }
@@ -577,9 +579,10 @@ async fn wait_until_applied(handle: &Handle, index: u64) {
     }
 }
 
-/// Waits until the cluster has recorded the new name of a renamed member. Programs on this host
-/// look up their drain by host name, so they would miss an ongoing drain if the member served them
-/// earlier.
+/// Waits until the cluster has recorded this member's new name, if the member was renamed.
+///
+/// Call this before serving clients. Local programs look up drains by the new name, and would miss
+/// a drain that is still stored under the old name.
 async fn wait_for_name(handle: &Handle, own: &Identity) {
     let is_pending = || {
         (handle.applied().store.member(own.id)).is_some_and(|recorded| recorded.name != own.name)

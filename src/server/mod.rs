@@ -1,9 +1,13 @@
-//! A whole server: it binds its ports, starts a member or a standby, and runs until it is stopped.
+//! The etcd server: binds its ports, starts a member or a standby, and runs until it is stopped.
 //!
-//! A server may change from a member to a standby and back many times. Its ports stay open, and only their handlers change.
+//! A server may switch between member and standby many times. Its ports stay open, and only their
+//! handlers change.
 //!
-//! `member` and [`standby`] implement the two roles. `ports` manages the listening sockets, and `port_setup` configures
-//! them. `embedded` runs a member without ports. [`daemon`] adds signal handling and systemd notifications.
+//! - `member` and [`standby`] implement the two roles.
+//! - `ports` manages the listening sockets.
+//! - `port_setup` configures the ports.
+//! - `embedded` runs a member without ports.
+//! - [`daemon`] adds signal handling and systemd notifications.
 
 pub mod daemon;
 mod damage;
@@ -261,8 +265,8 @@ impl Server {
                 standby.end_requests();
                 None
             }
-            // Report a startup error if this member has never seen a leader. In that case, the
-            // member was removed before this process started.
+            // If this process has never seen a leader, the member was already removed when it
+            // started. Report that as a startup error.
             Role::Removed(member) if member.handle().metrics().leader_changes.get() == 0 => {
                 return Err(Failure::Directory(describe_removal(&self.config)));
             }

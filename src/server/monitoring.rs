@@ -79,7 +79,8 @@ pub(super) fn warn_if_quota_exceeds_memory(config: &MemberConfig) {
     }
 }
 
-/// Creates the server-level metrics, such as the resource budgets of `ports` and the certificate expiry.
+/// Creates the server-level metrics, such as each port's use of its resource limits, and the expiry
+/// times of the certificates.
 pub(super) fn measure(
     config: &MemberConfig,
     tls: &Tls,

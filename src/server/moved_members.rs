@@ -17,7 +17,8 @@ use crate::net::staggered_race;
 use crate::transport::{Inbox, Local, Purpose, Report, dial};
 use crate::util::tick::wait_for_tick;
 
-/// The interval between searches for moved members while there is no leader. Elections usually finish sooner.
+/// The interval between searches for members whose address has changed. Searches run only while
+/// there is no leader, and a normal election finishes within this interval.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state needed to find members whose addresses have changed.
@@ -29,7 +30,8 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Creates a search on behalf of this member, which `local` and `spec` identify.
+    /// Prepares a search for members whose addresses have changed. `local` and `spec` identify this
+    /// member to its peers.
     ///
     /// # Errors
     ///

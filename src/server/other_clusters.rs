@@ -1,5 +1,7 @@
 //! Detects peers that belong to a different cluster, as can happen after a reinstall or restore.
-//! The member logs a warning, or may stop to join that cluster if its own store is still unused.
+//!
+//! This member then logs a warning. If its own store is still unused, it may stop in order to join
+//! the other cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +29,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The time between two warnings about the same host.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How long to keep probing a peer that may still be starting, until it reports itself as a member.
+/// The maximum time to wait for a starting peer to report itself as a member.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 const PROBE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), RECHECK_INTERVAL);
@@ -82,9 +84,11 @@ impl OtherClusters {
         }
     }
 
-    /// Watches for a configured peer that has founded a second cluster, while this member is alone
-    /// in an unused cluster. Returns a failure if this member must stop and join the peer's
-    /// cluster. The larger cluster wins, and the lower address breaks a tie.
+    /// Detects that a configured peer has founded a separate cluster. Runs only while this member's
+    /// own cluster is unused and has no other members.
+    ///
+    /// Returns a failure if the peer's cluster is larger, or if the peer has the lower address.
+    /// This member then stops, and joins the peer's cluster at its next start.
     async fn watch_rivals(&self) -> Option<Failure> {
         let others = self.spec.list_others([], &self.config.peers);
         let own_address = peer_address(&self.spec.peer_url).ok()?.to_string();
@@ -113,8 +117,9 @@ impl OtherClusters {
         None
     }
 
-    /// Lists the other hosts registered with the discovery token, but only if this member was restored or recovered. Those
-    /// hosts may have been restored too, as separate clusters.
+    /// Lists the other hosts registered with the discovery token, because they may have been
+    /// restored as separate clusters. Returns nothing unless this member was itself restored or
+    /// recovered.
     async fn list_registered(&self) -> Vec<Address> {
         if self.founding == Some(Founding::Forced)
             && let Ok(Some(tokens)) = super::tls::token_directory(&self.config)
@@ -125,11 +130,11 @@ impl OtherClusters {
         Vec::new()
     }
 
-    /// Dials a configured peer address repeatedly while no member has that address.
+    /// Keeps dialing a configured peer address for as long as it belongs to no member.
     ///
-    /// If the host there was reinstalled, the connection tells it to join this cluster instead of
-    /// creating a new one. This works even after the cluster has removed that host for being silent
-    /// longer than `removeDelay`.
+    /// The host at that address may have been removed after `removeDelay`, and then reinstalled.
+    /// The connection tells the host that this cluster exists, so that it joins instead of founding
+    /// a new one.
     async fn watch_address(&self, address: &Address) {
         let is_there = |member: &Member| MemberSpec::from(member.clone()).is_at(address);
         let mut members = self.known.members();
@@ -183,7 +188,8 @@ impl OtherClusters {
             if self.may_yield()
                 && self.wait_for_state(address, PeerState::Member(caller.cluster)).await
                 && let Ok(DryRun::Accepted) = dry_run_join(&self.access, &self.spec, std::slice::from_ref(address)).await
-                // Check again that the store is unused, because a client may have written to it during the probes.
+                // Check again that the store is unused, because a client may have written to it
+                // while the two requests above were in flight.
                 && self.may_yield()
             {
                 return Some(Failure::Other(format!(
@@ -199,9 +205,11 @@ impl OtherClusters {
         }
     }
 
-    /// Polls the peer until it reports `state`, and returns false after `START_TIMEOUT`. One poll
-    /// is not enough, because a starting peer may connect to this host before it reports itself as
-    /// a member.
+    /// Polls the peer until it reports `state`. Returns false if that takes longer than
+    /// `START_TIMEOUT`.
+    ///
+    /// One poll is not enough, because a starting peer may connect to this host before it reports
+    /// itself as a member.
     async fn wait_for_state(&self, address: &Address, state: PeerState) -> bool {
         let mut backoff = PROBE_BACKOFF;
         let deadline = Instant::now() + START_TIMEOUT;
@@ -215,9 +223,12 @@ impl OtherClusters {
         true
     }
 
-    /// Returns whether this member may abandon its cluster in order to join another. Its own
-    /// cluster must be unused. After a restart, this host must also be able to join a cluster that
-    /// connects to it.
+    /// Returns whether this member may abandon its cluster to join another. Two conditions must
+    /// hold:
+    ///
+    /// - It founded its cluster alone, is still the only member, and stores no client data.
+    /// - Its options let it, after a restart, wait for the other cluster to contact it and then
+    ///   trust that cluster.
     fn may_yield(&self) -> bool {
         let config = &self.config;
         let store = &self.handle.applied().store;

@@ -10,14 +10,16 @@ use crate::host::Failure;
 use crate::host::systemd::sandbox::DATA_DIRECTORY;
 use crate::wal::find_replaced;
 
-/// The environment variable with the path of the file that lists other etcd data directories.
+/// The environment variable that names a file listing the data directories of upstream etcd on this
+/// host.
 const LIST: &str = "OXETCD_OTHERS_LIST";
 
 /// The environment variable with the path of etcd's data directory. The package sets it only if
 /// etcd ran more recently than oxetcd.
 const NEWER: &str = "OXETCD_NEWER_DATA";
 
-/// Refuses to start with `directory` if this host has etcd data that would be left behind.
+/// Checks that starting with the data directory `directory` would not ignore the data of an
+/// existing etcd on this host.
 ///
 /// # Errors
 ///

@@ -29,7 +29,8 @@ pub(super) fn log_addresses(config: &MemberConfig, (client, peer): &(String, Str
     }
 }
 
-/// Warns if no host can join, because the discovery token is not secret and no other join credential is configured.
+/// Warns if discovery is configured but new hosts have no credential to join with. A discovery
+/// token counts as a credential only if it is secret.
 pub(super) fn warn_if_closed(config: &MemberConfig, tls: &Tls) {
     let has_proof = tls.access.token.is_some()
         || !tls.access.secrets.current().is_empty()
@@ -105,7 +106,8 @@ pub(super) async fn reserve_ports(
     ))
 }
 
-/// Builds the limits and host checks for HTTP connections, which close when `stop` is signalled.
+/// Builds the settings for HTTP connections, such as timeouts and the allowed `Host` headers. The
+/// connections close when `stop` is signalled.
 pub(super) fn connection_policy(
     config: &MemberConfig,
     metrics: &Arc<ServerMetrics>,

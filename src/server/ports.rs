@@ -1,5 +1,7 @@
-//! A server's listening ports. Each is bound early, starts listening once there is an endpoint to serve, and stays open
-//! when the endpoint changes.
+//! A server's listening ports.
+//!
+//! A port is bound early in startup, but accepts connections only once it has a request handler (an
+//! `Endpoint`). It stays open when the handler is replaced.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -40,14 +42,15 @@ pub(crate) struct Port {
 }
 
 enum State {
-    /// Bound to each address; no client can connect yet.
+    /// A port that is bound on all its addresses but is not listening yet, so no client can
+    /// connect.
     Reserved(Vec<TcpSocket>),
-    /// A listening socket inherited from systemd. Connections wait in its accept queue until the port opens.
+    /// A listening socket inherited from systemd. Connections wait in its accept queue until the
+    /// daemon starts serving.
     Inherited(std::net::TcpListener),
-    /// An open port. Holds the channel that sets the endpoint to serve, and the task that serves
-    /// it.
+    /// An open port. Holds the channel that replaces its request handler, and the task that serves
+    /// its connections.
     Open(watch::Sender<Endpoint>, JoinHandle<()>),
-    /// Opening the port failed.
     Failed,
 }
 
@@ -162,8 +165,8 @@ impl Port {
             hides_v2: !etcd3.has_v2,
             hides_gateway: !etcd3.has_gateway,
             ignores_common_names: !etcd3.has_certificate_users,
-            // With managed TLS, do not grant administrator rights merely for having a client certificate, because the
-            // handshake does not verify who signed it.
+            // Do not treat every client with a certificate as an administrator under managed TLS,
+            // because its TLS handshake does not verify who signed the certificate.
             certifies_administrators: config.is_etcd3 && !config.managed.is_on,
             hosts: (!hosts.is_empty()).then(|| hosts.as_slice().into()),
             ..ListenerOptions::default()
@@ -183,7 +186,8 @@ impl Port {
         options.has_v3_version |= is_among(&self.v3_listeners);
         options.is_plain = self.protocols.tls.is_none() || is_among(&self.plain_listeners);
         if !options.is_plain {
-            // Skip the host allowlist, because with TLS the certificate already restricts the host names.
+            // Do not check the `Host` header against the allowlist, because with TLS the server's
+            // certificate already limits which names clients can use.
             options.hosts = None;
         }
         options
@@ -241,8 +245,8 @@ impl Port {
     ///
     /// # Errors
     ///
-    /// As for [`Port::reserve`]. If the address is the installation's default, a failure is only
-    /// logged.
+    /// As for [`Port::reserve`]. If `-v3-addr` was left at its default, the error is logged and
+    /// `None` is returned instead.
     pub(super) async fn reserve_v3(
         &mut self,
         config: &MemberConfig,
@@ -289,7 +293,8 @@ impl Port {
         }
     }
 
-    /// Serves `endpoint` for all subsequent requests. The first call opens the port.
+    /// Makes `endpoint` the handler for all subsequent requests on this port. The first call opens
+    /// the port.
     ///
     /// # Errors
     ///

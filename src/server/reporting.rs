@@ -1,6 +1,7 @@
-//! Publishes this host's status report, which `etcdctl host list` shows. Workers and standbys send
-//! the report to a member. A member saves the statuses of its host to disk, and restores them after
-//! a restart.
+//! Publishes this host's status report, which `etcdctl host list` shows.
+//!
+//! A worker or standby sends its report to a member. A member keeps its own report, and saves the
+//! statuses in it to disk so that they survive a restart.
 
 use std::io;
 use std::sync::Arc;
@@ -77,10 +78,12 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
     }))
 }
 
-/// Restores the statuses from the member's last run, and returns a future that saves them whenever they change.
+/// Restores the hook and service statuses from the member's last run. Returns a future that saves
+/// them whenever they change.
 ///
-/// Nothing is saved below cluster version 4, because the host may still be downgraded. Older releases refuse to start if
-/// the data directory contains the status file but no member data.
+/// Nothing is saved below cluster version 4, because the host may still be downgraded to a release
+/// that does not know the status file. That release would refuse to start if it found the file in a
+/// directory without member data.
 pub(super) fn keep_statuses(
     reporter: Arc<Reporter>,
     disk: RealDisk,

@@ -94,7 +94,8 @@ impl Standby {
         self.leader.subscribe()
     }
 
-    /// Returns the request handler for the client port.
+    /// Returns the request handler that serves the client port while this host is a standby, for
+    /// example by redirecting clients to the leader.
     pub fn client_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Client, self.pages.clone())
     }
@@ -110,8 +111,11 @@ impl Standby {
         Endpoint::Standby(Port::Peer(PeerPages::Standby), self.pages.clone())
     }
 
-    /// Waits for a free slot, joins, and returns the member ready to start. The first attempt to join comes after one
-    /// sync interval, so that a removed member does not rejoin immediately.
+    /// Waits until the cluster has a free slot, joins it, and returns a member that is ready to
+    /// start.
+    ///
+    /// The first attempt is delayed by the cluster's `syncInterval` setting, so that a removed
+    /// member does not rejoin immediately.
     ///
     /// # Errors
     ///
@@ -173,7 +177,8 @@ impl Standby {
 async fn sync(standby: &mut PreparedStandby) -> Result<(), SyncError> {
     let cluster = standby.members.cluster;
 
-    // Try this host's URL scheme first, because the cluster may have switched to or from TLS since the URLs were recorded.
+    // Try each member with this host's own URL scheme before the recorded scheme. The cluster may
+    // have turned TLS on or off since the URLs were recorded.
     let tls = standby.spec.peer_url.starts_with("https://");
     let recorded = contacts(standby);
     let own_scheme = recorded.iter().map(|address| address.clone().with_tls(tls));
@@ -202,7 +207,8 @@ fn save(standby: &mut PreparedStandby, list: MemberList) -> Result<(), SyncError
 
 enum Attempt {
     Admitted(Box<PreparedMember>),
-    /// The attempt failed. Holds the standby for the next attempt, and the reason.
+    /// The attempt to join failed. Holds the standby's state, which the next attempt reuses, and
+    /// the error message.
     Failed(Box<PreparedStandby>, String),
 }
 
@@ -236,7 +242,8 @@ async fn try_to_join(standby: PreparedStandby) -> Result<Attempt, Failure> {
 
     match failure.refusal() {
         Some(Refusal::Full(list)) => members = *list.clone(),
-        // Retire the removed member's id, so that the next attempt uses a new id.
+        // The cluster has removed the member id that this host used. Discard that identity, so that
+        // the next attempt joins with a new id.
         Some(Refusal::Removed) => {
             directory.retire_member()?;
         }

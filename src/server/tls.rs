@@ -46,8 +46,10 @@ impl Tls {
             peer.clone()?;
         }
 
-        // Only warn about the remaining problems. Other clients may accept a client port certificate that etcdctl rejects,
-        // and a member without peers does not use its peer certificate.
+        // Only warn about the remaining certificate problems, because they may be harmless:
+        //
+        // - Other clients may accept the client port's certificate even if etcdctl rejects it.
+        // - A member without peers does not use its peer certificate.
         for outcome in [client, peer] {
             if let Some(problem) = outcome.unwrap_or_else(|failure| Some(failure.to_string())) {
                 warn!("{problem}");
@@ -128,11 +130,13 @@ impl Tls {
         })
     }
 
-    /// Validates the configured files, and tests each certificate for its use as a server or client. Returns the warnings.
+    /// Validates the configured TLS files, and checks that each certificate is usable in its role
+    /// as a server or client certificate. Returns any warnings.
     ///
     /// # Errors
     ///
-    /// [`Failure::Options`]: the first file that cannot be read or is not valid.
+    /// [`Failure::Options`]: a file cannot be read or is not valid. Only the first such file is
+    /// reported.
     pub(crate) fn check_files(config: &MemberConfig) -> Result<Vec<String>, Failure> {
         let tls = Self::read(config)?;
         tls.prepare()?;

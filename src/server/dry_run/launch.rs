@@ -34,8 +34,8 @@ pub(super) struct Launch {
 }
 
 impl Launch {
-    /// Creates a launch from `arguments` and this process's environment, working directory and
-    /// user.
+    /// Describes an etcd that would be started with `arguments`, and with this process's
+    /// environment, working directory and user.
     pub(super) fn from_arguments(arguments: Vec<OsString>) -> Self {
         Self {
             arguments,

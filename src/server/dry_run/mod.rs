@@ -127,8 +127,8 @@ fn check() -> Result<Forecast, Failure> {
     };
 
     runtime.block_on(async {
-        // If a configuration file was unreadable (`!is_whole`), skip the checks of unset options,
-        // because that file may set them.
+        // Skip the checks of unset options if a configuration file was unreadable (`is_whole` is
+        // false), because that file may set them.
         let knows_peer_tls = is_whole || config.peer_tls.is_some();
         let connector = check_tls(&config, &mut forecast);
         let peers = if knows_peer_tls { connector } else { None };
@@ -171,8 +171,8 @@ fn check_options(launch: &Launch, forecast: &mut Forecast) -> (Option<MemberConf
     (None, false)
 }
 
-/// Returns a configuration that points at the running etcd's data, so that the data is checked even
-/// if the options name another directory.
+/// Returns the configuration whose data directory the dry run should check. If etcd is running, its
+/// data directory is chosen, even if the options name a different directory.
 fn choose_data(
     config: Option<MemberConfig>,
     is_whole: bool,

@@ -38,20 +38,20 @@ use crate::transport::timeouts::scaled;
 use crate::util::backoff::jitter;
 use crate::wal::{ENROLMENT_FILE, RealDisk, load_enrolment, save_enrolment};
 
-/// The interval between check-ins. After four intervals without a check-in, another host may take
-/// this worker's name.
+/// The interval at which a worker confirms its enrolment with a member. After four missed
+/// intervals, another host may take the worker's name.
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// The interval between a worker's enrolment requests to a member older than 0.4.0. It is shorter
-/// than `INTERVAL`, because such a member does not report CA changes in its responses to ordinary
-/// polls.
+/// The interval at which a worker checks in with a member older than 0.4.0. Newer members signal CA
+/// changes in their responses to ordinary polls. Older members do not, so the worker must check in
+/// more often than `INTERVAL`.
 const OLD_MEMBER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The interval between enrolment requests while the worker is refused or cannot reach a member.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The timeout for one request that enrols the worker or keeps it enrolled. It exceeds the member's
-/// own request timeout.
+/// The timeout for a worker's enrolment or heartbeat request. It is longer than the timeout that
+/// the member applies to the request.
 const TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The format version of the enrolment file in the data directory.
@@ -78,13 +78,13 @@ struct Record {
     key: HostKey,
     /// The public keys of the CAs that the worker trusts.
     cas: Vec<P256Key>,
-    /// Proofs that the cluster gave `cas` to this worker. They let members accept the worker after
-    /// a restore from an older backup.
+    /// Proofs, issued by members, that this worker has received the CAs in `cas`. The worker needs
+    /// them if the cluster is restored from a backup that predates those CAs.
     endorsements: BTreeSet<String>,
-    /// The id of the last join token used.
+    /// The id of the last join token used, to detect a new token.
     ///
-    /// A new token resets `cas` to that token's CA. Restarting with the same token does not,
-    /// because the members may have retired its CA in the meantime.
+    /// Only a new token resets `cas` to the token's CA. Doing so on every restart could bring back
+    /// a CA that the members have since retired.
     token: Option<ShortId>,
 }
 
@@ -116,8 +116,8 @@ impl Enrolment {
         let failed = |error: tls::Error| Failure::Other(error.to_string());
         let saved = stored.as_ref().map(Record::encode);
         let mut record = match stored {
-            // Keep the name under which this worker enrolled, even if the hostname has changed
-            // since. Members keep their names in the same way.
+            // Keep the enrolled name even if the machine's hostname has changed, unless the
+            // operator has explicitly configured a different name.
             Some(stored) if stored.name == config.name || config.can_keep_name() => stored,
             Some(stored) if token.is_none() => {
                 return Err(Failure::Options(format!(
@@ -125,8 +125,8 @@ impl Enrolment {
                     stored.name, config.name
                 )));
             }
-            // Generate a key for a new host. A changed name counts as a new host too, because the
-            // data directory may come from a cloned disk image.
+            // Generate a new host key on the first start. Do so after a name change too, because
+            // the data directory may be a clone that holds another host's key.
             stored => Record {
                 name: config.name.clone(),
                 key: HostKey::generate().map_err(failed)?,
@@ -141,8 +141,8 @@ impl Enrolment {
             && record.token != Some(claims.id)
         {
             record.token = Some(claims.id);
-            // Trust only the new token's CA. An older CA may derive from a stolen secret, and the
-            // thief must not receive this token.
+            // Trust only the CA named in the new join token. The old secret may have been stolen,
+            // and trusting its CA would let the thief pose as a member and receive the new token.
             record.cas = vec![claims.ca];
         }
 
@@ -186,7 +186,8 @@ impl Enrolment {
         &self.record.name
     }
 
-    /// Subscribes to the reason why the last check-in failed. The value is `None` after a success.
+    /// Returns a receiver for the error of the worker's latest periodic enrolment request. The
+    /// value is `None` after a success.
     pub(super) fn refusal(&self) -> watch::Receiver<Option<String>> {
         self.refusal.subscribe()
     }
@@ -244,8 +245,8 @@ impl Enrolment {
     /// Returns the first acceptance or refusal. If no host gives either, returns a refusal that
     /// lists the errors.
     async fn check_in(&self, upstream: &Upstream, members: Vec<Address>) -> Verdict {
-        // If no member responds, skip the configured peer addresses that point to the same hosts,
-        // because those requests would time out too.
+        // If all known members are unresponsive, skip the `-peers` addresses on those members'
+        // hosts, because requests to them would time out too.
         let is_stalled = |member| upstream.dialer.is_stalled(member);
         let is_stall = !members.is_empty() && members.iter().all(is_stalled);
         let peers = self.peers.iter().filter(|peer| {
@@ -307,8 +308,8 @@ impl Enrolment {
     /// Asks the member at `address` to confirm this worker's enrolment. Includes the join token if
     /// the worker is not currently accepted.
     ///
-    /// The token is sent only to a server certified by the token's own CA, because another trusted
-    /// CA may derive from a stolen secret.
+    /// The token is sent only to a server whose certificate comes from the CA that the token names.
+    /// The worker's other trusted CAs may be compromised, if their peer secret was stolen.
     async fn ask(&self, upstream: &Upstream, address: &Address) -> io::Result<Verdict> {
         if upstream.dialer.is_stalled(address) {
             return Err(io::ErrorKind::TimedOut.into());
@@ -323,8 +324,8 @@ impl Enrolment {
                 .map_err(io::Error::other)?;
             match connect(address, &pinned).await {
                 Ok(connection) => return self.send(connection, Some(token)).await,
-                // Try the other CAs without the token, because the member may have retired the
-                // token's CA.
+                // The member may no longer use the CA that the token names. Connect again below,
+                // trusting all known CAs and sending no token.
                 Err(ConnectError::Tls(..)) if cas.len() > 1 => {}
                 Err(error) => return Err(error.into()),
             }
@@ -337,8 +338,8 @@ impl Enrolment {
         self.send(connect(address, &self.tls).await?, None).await
     }
 
-    /// Sends a request that enrols this worker or reports it as alive. Uses a dedicated connection,
-    /// which a member serves even if this host is not enrolled.
+    /// Sends this worker's enrolment or heartbeat request. `connection` is a dedicated enrolment
+    /// connection, which members accept even from hosts that are not enrolled.
     async fn send(
         &self,
         mut connection: Connection,
@@ -396,8 +397,8 @@ impl Enrolment {
     }
 }
 
-/// Parses the response to a check-in. Fails if the host neither accepted nor refused the worker,
-/// for example because that host is not a member.
+/// Parses the response to a worker's periodic enrolment request. Fails if the server neither
+/// accepted nor refused the worker, for example because the server is not a member.
 fn read_verdict(status: StatusCode, body: &[u8]) -> io::Result<Verdict> {
     let verdict: Verdict = serde_json::from_slice(body).unwrap_or_default();
     if status.is_success() || status.is_client_error() {
@@ -418,7 +419,8 @@ async fn connect(address: &Address, tls: &Connector) -> Result<Connection, Conne
     Connection::open(address, tls, &ProxyRule::Direct, options).await
 }
 
-/// Builds the error message for a failed check-in, grouping the addresses by error.
+/// Builds the error message for when this worker could not check in with any member. Addresses with
+/// the same error are grouped.
 fn describe_failures(failures: &[(Address, io::Error)]) -> String {
     let mut groups = BTreeMap::<_, BTreeSet<_>>::new();
     let mut advice = "";

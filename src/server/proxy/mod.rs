@@ -39,11 +39,12 @@ pub(super) struct Proxy {
 }
 
 impl Proxy {
-    /// Opens the ports, and returns once members are known. Until then clients get 503.
+    /// Opens the ports, and returns once the proxy knows the cluster's members. Until then, clients
+    /// get HTTP 503.
     ///
     /// # Errors
     ///
-    /// [`Failure`]: a TLS file or a port cannot be used, or the data directory is a member's.
+    /// [`Failure`]: a TLS file or a port cannot be used, or the data directory belongs to a member.
     pub(super) async fn bind(mut config: MemberConfig, sockets: Sockets) -> Result<Self, Failure> {
         config.peer_tls = config.peer_tls.or_else(|| config.client_tls.clone());
         timeouts::configure(config.election_timeout);

@@ -14,8 +14,8 @@ use crate::util::backoff::{Backoff, jitter};
 /// The delay before each attempt to switch back to the worker's preferred (home) member.
 const RETURN_DELAY: Backoff = Backoff::new(Duration::from_secs(20), Duration::from_secs(60));
 
-/// The shorter retry delay used when the worker's preferred member is healthy, but switching to it
-/// timed out under load.
+/// The delay before retrying a switch to the worker's preferred member, if that member is healthy
+/// but the switch timed out under load.
 const BUSY_DELAY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// A worker's ranking of the members, and its schedule for switching back to the top-ranked member.
@@ -52,8 +52,10 @@ impl Placement {
         }
     }
 
-    /// Returns this worker's preferred (home) member, or `None` if the worker already uses it. If
-    /// the member in use is listed in `peers`, only members in `peers` are considered.
+    /// Returns the member that this worker should switch to, or `None` if it already uses its
+    /// preferred member.
+    ///
+    /// A worker that currently uses one of its configured `peers` only switches among those peers.
     pub(super) fn find_home(&self, in_use: &Polled, peers: &[Address]) -> Option<Address> {
         let is_peer = |address: &Address| peers.iter().any(|peer| peer.is_same_endpoint(address));
         let is_configured = is_peer(&in_use.address);

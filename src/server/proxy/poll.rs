@@ -38,15 +38,16 @@ pub(super) struct Polled {
 }
 
 impl Polled {
-    /// Returns whether the member has a leader and a confirmed quorum. A member too old to confirm
-    /// a quorum needs only a leader.
+    /// Returns whether the member has a leader and has confirmed a quorum. Older releases do not
+    /// report the quorum, so for them a leader is enough.
     pub(super) fn is_healthy(&self) -> bool {
         let can_confirm = self.members_digest.is_some();
         self.has_leader && (self.quorum.is_some() || !can_confirm)
     }
 }
 
-/// The state shared by all polls during one check of which member the proxy should forward to.
+/// The context for one round of polling members, in which a worker chooses the member to forward
+/// requests to.
 #[derive(Clone, Copy)]
 pub(super) struct Poller<'a> {
     pub(super) upstream: &'a Upstream,
@@ -131,8 +132,8 @@ impl Poller<'_> {
     }
 }
 
-/// Fetches the members' client addresses. Returns `None` on an error status, which is how a peer
-/// port responds.
+/// Fetches the members' client addresses. Returns `None` on an HTTP error status, for example if
+/// `connection` leads to a peer port instead of a client port.
 async fn fetch_members(connection: &mut Connection) -> io::Result<Option<Vec<Address>>> {
     let response = connection.get("/v2/members").await?;
     if !response.status().is_success() {

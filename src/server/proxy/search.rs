@@ -13,12 +13,12 @@ use crate::cluster::Address;
 use crate::membership::client::list_reasons;
 use crate::net::liveness::Freshness;
 
-/// The timeout for each further response, once the search has found an unhealthy member. Without
-/// it, a member that never responds would delay the next health check.
+/// How long to wait for each remaining member once an unhealthy member has responded. The limit
+/// keeps an unresponsive member from stalling the search for a healthy one.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
-/// The minimum store index after a recovery or restore, both of which make the index jump. It
-/// distinguishes such a cluster from a newly founded one.
+/// The store index from which a cluster counts as recovered or restored, rather than newly founded.
+/// A recovery or restore makes the index jump above this value.
 const RECOVERED_INDEX_MIN: u64 = 1_000_000_000;
 
 /// The reason why a search found no usable member.
@@ -109,11 +109,12 @@ impl<'a> Search<'a> {
     }
 
     /// Chooses a fallback when no healthy member was found. Prefers an unhealthy member of the
-    /// expected cluster. Otherwise switches to another cluster, if all responding members belong to
-    /// it.
+    /// expected cluster. If there is none, and all responding members belong to one other cluster,
+    /// switches to that cluster.
     ///
-    /// `is_pinned` means that this process has already reached its cluster. It then switches only
-    /// to a recovered or restored cluster, never to an empty one founded by a reinstalled host.
+    /// `is_pinned` means that this process has reached the expected cluster before. If so, the
+    /// process switches only to a recovered or restored cluster, never to an empty cluster that a
+    /// reinstalled host has founded.
     pub(super) async fn settle(mut self, is_pinned: bool) -> Result<Polled, NoRoute> {
         if let Some(member) = self.unhealthy {
             return Ok(member);

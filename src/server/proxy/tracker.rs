@@ -1,6 +1,8 @@
-//! Maintains a proxy's *route*: the member that requests are forwarded to, followed by the failover
-//! candidates. The tracker discovers the members, polls the member in use, and saves the member
-//! list for the next start.
+//! Chooses the member to which a worker forwards requests, and the order in which it fails over to
+//! the other members.
+//!
+//! The tracker discovers the members, polls the member in use, and saves the member list for the
+//! next start.
 
 use std::io;
 use std::sync::Arc;
@@ -31,13 +33,13 @@ const INTERVAL_MAX: Duration = Duration::from_secs(2);
 /// The interval between checks while no member is healthy, or after a lost connection or failover.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Minimum interval between polls of the configured peers while known members are reachable but
-/// unhealthy. Each such poll opens new connections.
+/// The minimum interval between polls of the `-peers` addresses while the known members are
+/// reachable but unhealthy. These polls are rate-limited because each opens new connections.
 const PEERS_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The time that the worker's current member gets to recover, once another member is found healthy.
-/// This avoids needless failovers after a stall or an election, when all members recover at about
-/// the same time.
+/// The time that a worker waits for its current member to recover before switching to another,
+/// healthy member. The wait avoids needless failovers after a stall or an election, when all
+/// members recover at about the same time.
 const LAST_CHANCE: Duration = Duration::from_millis(250);
 
 /// Maximum time for which requests are paused while the proxy switches back to its preferred
@@ -66,16 +68,16 @@ pub(in crate::server) struct Tracker {
     /// ignored.
     sources: u32,
     recorded: Value,
-    /// Whether this process has reached its cluster. From then on, it accepts a different cluster
-    /// id only after a recovery or restore.
+    /// Whether this worker has reached a cluster since it started. If so, it refuses a cluster with
+    /// a different ID, unless that cluster results from a recovery or restore.
     is_pinned: bool,
     /// Whether the last check found a healthy member.
     is_healthy: bool,
     placement: Placement,
     /// The last poll response from the member that currently receives the forwarded requests.
     last: Option<Polled>,
-    /// The last time that a check found a healthy member, or was allowed to fall back to the
-    /// addresses in `peers`. Used to limit that fallback to once per `PEERS_INTERVAL`.
+    /// The start of the `PEERS_INTERVAL` wait before the configured `peers` may be polled again. It
+    /// is reset by each check that finds a healthy member or may poll those peers.
     members_verified: Instant,
     /// The reason why enrolment failed. If set, it is reported as the cause when no member is
     /// usable.
@@ -170,8 +172,8 @@ impl Tracker {
                 continue;
             }
             if !was_pinned {
-                // Poll again at once to send a heartbeat, because the first poll carries no
-                // heartbeat if the cluster id was still unknown.
+                // Poll again at once, to send the first heartbeat. A heartbeat needs the cluster
+                // id, which may have been unknown until the poll above.
                 continue;
             }
 
@@ -191,8 +193,8 @@ impl Tracker {
         }
     }
 
-    /// Returns the polling interval. The proxy gives up on a frozen member after at most two
-    /// intervals.
+    /// Returns the interval between health checks of the member that receives the forwarded
+    /// requests. An unresponsive member is abandoned after at most two intervals.
     fn interval(&self) -> Duration {
         INTERVAL_MAX.min((RETRY_INTERVAL + self.upstream.time_limit) / 2)
     }
@@ -240,8 +242,8 @@ impl Tracker {
         self.record(&route);
         self.publish(route, departure);
 
-        // Record the member's confirmation that it has a quorum only if the member is healthy. If
-        // it is not, let the previous confirmation expire.
+        // Refresh the cached confirmation that the cluster has a quorum. Skip this for an unhealthy
+        // member, so that the cached confirmation expires.
         if member.is_healthy() {
             self.upstream.quorum.send_replace(member.quorum);
         }
@@ -266,8 +268,9 @@ impl Tracker {
         self.upstream.set_route(new, departure);
     }
 
-    /// Switches a worker back to its preferred (home) member, without failing any request. Returns
-    /// `None` if the switch is not due or not possible now.
+    /// Switches a worker back to the member that it prefers to forward requests to. Requests are
+    /// paused during the switch, so that none fails. Returns `None` if no switch is due, or if it
+    /// is not possible now.
     async fn return_home(&mut self) -> Option<()> {
         if self.leader.is_some() {
             return None;
@@ -276,8 +279,8 @@ impl Tracker {
             .placement
             .find_due_home(self.last.as_ref()?, &self.peers)?;
 
-        // Poll this worker's preferred member first, so that requests are not paused needlessly
-        // while that member is still down.
+        // Check that this worker's preferred member is healthy before switching back to it. The
+        // switch pauses requests, which is pointless while that member is still down.
         let route = self.upstream.route.borrow().clone();
         self.poller(&route)
             .poll_healthy(&home, Freshness::Recent, RETRY_INTERVAL)
@@ -285,8 +288,8 @@ impl Tracker {
             .quorum?;
         self.placement.retry_soon();
 
-        // Pause requests until the preferred member `home` has applied all acknowledged writes, so
-        // that clients still read their own writes after the worker switches to it.
+        // Pause forwarding until `home`, the member to switch to, has applied all acknowledged
+        // writes. Clients then still read their own writes after the switch.
         let pausing = Arc::clone(&self.upstream.requests).write_owned();
         let _paused = timeout(MOVE_TIME_MAX / 2, pausing).await.ok()?;
         let member = self
@@ -347,9 +350,9 @@ impl Tracker {
             return Ok(found);
         }
 
-        // Poll the current member one last time. The outer timeout is needed because `poll_healthy`
-        // keeps waiting while the member answers other requests, which even a member without a
-        // quorum may do.
+        // Give the current member a last chance before switching to another. Add a hard timeout,
+        // because `poll_healthy` keeps waiting as long as the member answers other requests. Even a
+        // member without a quorum may answer those.
         let polling = poller.poll_healthy(in_use, Freshness::Recent, LAST_CHANCE);
         let recovered = timeout(LAST_CHANCE, polling).await.ok().flatten();
         Ok(recovered.unwrap_or(found))
@@ -387,8 +390,8 @@ impl Tracker {
             return Ok(member);
         }
 
-        // Count unresponsive members as still present, to avoid polling their peer ports, which
-        // would time out too.
+        // Assume that a member whose connection has stalled still exists. This limits fallbacks to
+        // the configured peer addresses, where that member would time out again.
         let is_stalled = |member| self.upstream.dialer.is_stalled(member);
         let members_exist =
             search.has_reached_member() || poller.route.members.iter().any(is_stalled);
@@ -437,7 +440,7 @@ impl Tracker {
     }
 }
 
-/// Returns the peer addresses that are registered at a discovery token.
+/// Returns the peer addresses of the hosts that have registered with the discovery service.
 pub(super) async fn list_registered(tokens: &TokenDirectory) -> io::Result<Vec<Address>> {
     let nobody = MemberSpec {
         name: String::new(),

@@ -10,16 +10,18 @@ use crate::fleet::rollout::legacy::Records;
 use crate::fleet::rollout::{Change, Group, Refusal, Request, Response, RolloutStep, Verdict};
 use crate::store::Store;
 
-/// Separate, unreplicated rollout records for each host that is enrolled as a client. They remember
-/// the values that failed on the client, so that its hook does not apply and roll back those values
-/// forever.
+/// In-memory rollout records for hosts that are enrolled as clients, and so take no turns in
+/// rollouts.
+///
+/// The records remember which values failed on each client. Without them, the client's hook would
+/// apply and roll back those values forever.
 #[derive(Default)]
 pub(super) struct Bystanders(Mutex<BTreeMap<String, Records>>);
 
 impl Bystanders {
-    /// Handles a rollout request from a host that is enrolled as a client. Such a host takes no
-    /// turns. It must wait only if the requested values have already failed, either on that host or
-    /// on a host of the rollout.
+    /// Handles a rollout request from a hook on a client, such as a CI machine or a laptop. Clients
+    /// do not queue for turns. A client must wait only if the values that it wants to apply have
+    /// already failed, on the client itself or on a host in the rollout.
     pub(super) fn take_step(
         &self,
         store: &Store,
@@ -32,8 +34,9 @@ impl Bystanders {
         }
 
         let records = by_client.entry(host.clone()).or_default();
-        // Clear the client's halt when its hook restarts (`seen` is 0). `rollout resume` cannot
-        // clear it, because a client's records exist only in this member's memory.
+        // When the client's hook restarts (`seen` is 0), forget its failure so that it can try
+        // again. `rollout resume` cannot do this, because a client's records exist only in this
+        // member's memory.
         if request.seen == 0 {
             records.rollouts.remove(&group);
         }
@@ -64,9 +67,10 @@ impl Bystanders {
     }
 }
 
-/// Returns whether `name` is an enrolled client. Clients take no part in rollouts. Always returns
-/// false below cluster version 5, because a member of an older release may still register the
-/// client in a rollout.
+/// Returns whether `name` is an enrolled client, and therefore takes no part in rollouts.
+///
+/// Always returns false below cluster version 5. Such a cluster may have members of an older
+/// release, which still let clients join rollouts.
 pub(super) fn is_bystander(store: &Store, name: &str) -> bool {
     store.version() >= ClusterVersion::V5
         && store

@@ -1,5 +1,5 @@
-//! Issues and renews the managed TLS certificates of clients, such as CI or a laptop, which an
-//! administrator enrols.
+//! Issues and renews certificates for clients, such as CI or a laptop, under managed TLS. An
+//! administrator must enrol each client.
 
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
@@ -14,8 +14,9 @@ use crate::net::managed::read_public_key;
 const TTL_MAX: u64 = 36_525 * 24 * 3600;
 
 impl Service {
-    /// Enrols a client, or renews its certificate, with the current CAs. The client keeps its key if `public_key` is `None`,
-    /// and its expiry if `ttl` is `None`. A `ttl` of 0 means no expiry.
+    /// Enrols a client or renews its certificate, using the current CAs. On renewal, pass `None`
+    /// for `public_key` or `ttl` to keep the existing public key or expiry. A `ttl` of 0 means no
+    /// expiry.
     pub(crate) async fn add_client(
         &self,
         name: &str,
@@ -56,8 +57,8 @@ impl Service {
                 cas: tls.cas().iter().map(P256Key::id).collect(),
             },
             replaces: None,
-            // Always include `terms` if the client has an expiry. A cluster below version 5 does
-            // not support `terms` and refuses the change, which is safer than enrolling a client
+            // Include `terms` whenever there is an expiry, even below cluster version 5, which does
+            // not support them. The cluster then refuses the change instead of enrolling a client
             // that never expires.
             terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
                 time,
@@ -81,8 +82,12 @@ impl Service {
         Ok(self.registrar()?.tls.export_cas()?)
     }
 
-    /// Updates a client's enrolment from the certificate that it presents. This records which CAs the client has, in case a
-    /// restore lost that information. It also marks a renewed certificate as delivered, and fills in a missing public key.
+    /// Updates a client's enrolment from the certificate that the client presents:
+    ///
+    /// - Records which CAs the client has received, in case a restore from backup lost that
+    ///   information.
+    /// - Records that a renewed certificate has reached the client.
+    /// - Stores the client's public key, if it is missing.
     pub(crate) async fn record_certificate(
         &self,
         key: KeyId,

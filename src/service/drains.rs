@@ -15,18 +15,18 @@ use crate::fleet::rollout::{
 };
 use crate::membership::reports::Reports;
 
-/// How long a drain request waits for the host's latest report, which lists its services. After a
-/// timeout, the leader adds any missing services to the drain later.
+/// How long a drain request waits for the host's latest report, to learn which services the host
+/// runs. On a timeout the drain proceeds, and the leader adds the services later.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The maximum wait with `DrainMode::Wait`. It is well below the 30 s after which clients of
-/// earlier releases time out.
+/// The maximum wait with `DrainMode::Wait`. It must stay well below 30 s, which is the request
+/// timeout of older clients.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How to handle an operator's drain that is not allowed yet. It is sent as the query parameter `mode`, because members
-/// of earlier releases refuse unknown fields in a [`DrainOrder`].
+/// The handling of a drain request that cannot be granted yet. It is sent as the query parameter
+/// `mode`, because members of earlier releases refuse unknown fields in the body ([`DrainOrder`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DrainMode {
     /// The member waits briefly, and then responds with an error. This is the default.
@@ -55,7 +55,8 @@ impl Service {
             return Err(RecordError::Denied);
         }
 
-        // Refuse to reboot a cloned host, because clones share a machine id and would all believe that they hold the lock.
+        // Refuse the reboot if several daemons report under this host's name. They may be clones
+        // with the same machine id, and each would believe that it holds the reboot lock.
         let is_reboot = order.cause == Cause::Reboot && order.reason.is_some();
         if is_reboot && !store.has_member_named(&host) && reports.is_contested(&host) {
             return Err(Refusal::Copied(host).into());
@@ -104,7 +105,8 @@ impl Service {
                 return Ok(response);
             }
 
-            // Respond with an error, because a script may assume from status 200 that the host is drained.
+            // Report a refused drain as an error, because a script may assume from status 200 that
+            // the host is drained.
             let blocker = response.blocker.as_ref();
             let reason =
                 blocker.map_or_else(|| obstacle.to_string(), |blocker| blocker.reason.clone());
@@ -165,9 +167,10 @@ impl Service {
         self.change_records(&change).await
     }
 
-    /// Lists the services that `host` last reported, so that they can be attached to a request
-    /// about the host. Returns an empty list from cluster version 6 on, where the coordinator reads
-    /// the reports itself and checks their senders' permissions.
+    /// Lists the services that `host` last reported, for inclusion in a drain or similar request.
+    ///
+    /// Returns an empty list from cluster version 6 on, because the coordinator then reads and
+    /// authorizes the reports itself.
     pub(super) fn list_reported_services(
         &self,
         reports: &Reports,

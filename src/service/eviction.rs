@@ -1,4 +1,5 @@
-//! Evicts a forgotten or revoked host: removes its rollout turns, hook registrations, drains and reboot lock.
+//! Cleans up after an operator has removed or revoked a host. Releases the host's rollout turns and
+//! reboot lock, and deletes its hook registrations and drains.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,10 +57,14 @@ impl Service {
         Ok(())
     }
 
-    /// Periodically removes leftover records while this member is the leader. Returns immediately without managed TLS.
+    /// Periodically removes stale rollout and drain records while this member is the leader.
+    /// Returns immediately without managed TLS.
     ///
-    /// A revoked host's records are left over if the revocation was interrupted, raced with the host's last request, or was
-    /// made by oxetcd 0.2.0. That release also registered enrolled clients in rollouts, and those records are removed too.
+    /// It removes two kinds of records:
+    ///
+    /// - Those of revoked hosts. They remain if the revocation was interrupted, raced with the
+    ///   host's last request, or was made by oxetcd 0.2.0.
+    /// - Those of enrolled clients, which oxetcd 0.2.0 registered in rollouts.
     pub(crate) async fn keep_evicting(self: Arc<Self>) {
         let mut failures = RepeatFilter::default();
         while self.registrar.is_some() {
@@ -126,8 +131,8 @@ impl Service {
             self.change_records(change).await?;
         }
 
-        // Match only workers. Revocation goes by the name under which a host enrolled, and other
-        // lock holders are not listed under that name.
+        // Free the reboot lock only for revoked workers. Revocations are looked up by enrolment
+        // name, and only workers hold the lock under that name.
         let is_revoked_worker = |holder: &RebootHolder| {
             holder.is_worker
                 && holder

@@ -37,15 +37,15 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// Returns whether this follower watches `key` and has permission to read it.
+    /// Returns whether this hook watches `key`, and has permission to read it.
     pub(super) fn follows(&self, store: &Store, api: Api, key: &str) -> bool {
         self.facts.watches(api, key) && may_use_key(store, &self.sender, Permission::Read, api, key)
     }
 }
 
 impl Service {
-    /// Waits briefly until all hooks that watch a key have applied a change. Returns the hooks that
-    /// have not.
+    /// Waits briefly for the hooks that watch `query.key` to apply the change at `query.index`.
+    /// Returns the hooks that are still behind.
     ///
     /// # Errors
     ///
@@ -122,8 +122,8 @@ fn find_progress(
         }));
     }
 
-    // Sort the failing hooks first, and drop any excess from the middle. The shortened list then
-    // still has both failing and working hooks.
+    // Sort the failing hooks first. If the list is too long, cut out its middle, so that it keeps
+    // examples of both failing and working hooks.
     pending.sort_by_key(|follower| !follower.is_failing);
     if pending.len() > PENDING_MAX {
         pending.drain(PENDING_MAX / 2..pending.len() - PENDING_MAX / 2);
@@ -150,9 +150,9 @@ pub(super) fn list_followers(
             continue;
         };
 
-        // Skip a failing hook on a drained host, so that draining a broken load balancer unblocks
-        // other hosts. Still wait for a working hook there, because its load balancer may carry
-        // traffic.
+        // Do not wait for a failing hook on a drained host. This lets an operator unblock a rollout
+        // by draining a broken load balancer. A working hook on a drained host still counts,
+        // because its load balancer may carry traffic.
         let is_excused = facts.is_failing && !store.records().own(&report.name).drains.is_empty();
         let may_read = |key: &String| may_follow(store, sender, facts.api, key);
         if is_excused || !facts.keys.iter().all(may_read) {

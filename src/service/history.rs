@@ -1,4 +1,4 @@
-//! Reads the change history, and updates key prefixes atomically. Callers must first await
+//! Serves the change history, and the `diff`, `apply` and `undo` requests. Callers must first await
 //! `Service::barrier`, so that this member's store is up to date.
 
 use std::sync::Arc;
@@ -19,10 +19,12 @@ use crate::store::codec::encode_history_command;
 use crate::store::encoding::hash;
 use crate::store::{HistoryCommand, HistoryOperation, Store};
 
-/// Maximum attempts to commit a command that passes the local check but is refused when applied.
+/// Maximum number of times that a command is proposed. A retry is needed if the command passes
+/// validation on this member, but is refused when its log entry is applied.
 const ATTEMPTS_MAX: usize = 3;
 
-/// The limit on concurrent prefix comparisons and history searches.
+/// The limit on concurrent expensive reads: searches of the change history, and diffs for `etcdctl
+/// apply`.
 static SEARCHES: Semaphore = Semaphore::const_new(2);
 
 #[derive(Debug, thiserror::Error)]
@@ -40,7 +42,8 @@ impl From<Refused> for HistoryFailure {
 }
 
 impl Service {
-    /// Returns entries of the change history, by running [`Store::read_history`] on another thread.
+    /// Returns the entries of the change history that match `query`. The search runs on another
+    /// thread.
     pub(crate) async fn read_history(
         &self,
         caller: Principal,
@@ -72,8 +75,8 @@ impl Service {
             .await
     }
 
-    /// Fails if this member reaches any peer over a network without verified TLS. An attacker on that network could inject a
-    /// hook definition into the Raft log.
+    /// Fails unless this member reaches every peer over verified TLS or loopback. On an unprotected
+    /// link, an attacker could inject a hook definition into the Raft log.
     pub(crate) fn check_peers(&self, own_name: &str, tls: &Connector) -> Result<(), ChangeRefusal> {
         let store = self.applied().store.clone();
 
@@ -90,7 +93,8 @@ impl Service {
         Ok(())
     }
 
-    /// Returns the keyspace (v2 or v3) that an operation such as an apply or an undo changes.
+    /// Returns the keyspace (v2 or v3) that is affected by `order`, which is an operation such as
+    /// an apply or an undo.
     pub(crate) fn find_changed_keyspace(&self, order: &HistoryOperation) -> Option<Api> {
         let store = self.applied().store.clone();
         store.find_changed_keyspace(order)
@@ -112,7 +116,8 @@ impl Service {
             order,
         };
 
-        // Hash the whole command, so that an idempotency key reused by another caller or command counts as a new request.
+        // Include the caller and the operation in the deduplication token. A request then counts as
+        // a retry only if they match as well as the idempotency key.
         command.token = hash::wide(&encode_history_command(&command));
         let encoded = encode_history_command(&command);
         let command = Arc::new(command);

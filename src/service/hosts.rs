@@ -1,5 +1,7 @@
-//! Enrolment and revocation of hosts. [`Service::add_client`] and [`Service::change_hosts`] require
-//! [`Need::ChangeCluster`](crate::access::Need), which the request handler checks when it authenticates the caller.
+//! Enrols and revokes hosts.
+//!
+//! [`Service::add_client`] and [`Service::change_hosts`] do not check permissions. The request
+//! handler must check for [`Need::ChangeCluster`](crate::access::Need) first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -39,13 +41,15 @@ const ENROLMENTS: Rate = Rate {
     interval: Duration::from_millis(100),
 };
 
-/// The rate limit for updates to an existing enrolment. It applies per host key, so that no host can starve the others.
+/// The rate limit for updates to an existing enrolment. It applies to each host separately, so that
+/// no host can starve the others.
 const UPDATES: Rate = Rate {
     burst: 16,
     interval: Duration::from_secs(10),
 };
 
-/// The maximum delay before the connections of a host that has lost access are closed. Its requests fail immediately.
+/// The maximum delay before closing the connections of a host that has lost access. The host's
+/// requests are already refused during the delay.
 const CLOSE_DELAY: Duration = Duration::from_millis(200);
 
 /// How long this member waits for its own store to catch up with an enrolment that another member
@@ -70,12 +74,12 @@ pub(super) struct Registrar {
 /// The time of each host's last check-in, and the state of the rate limiters.
 #[derive(Default)]
 struct Activity {
-    /// When each enrolled host last contacted a member, by the id of the host's key. For a host
-    /// that was never heard from, this is when another host first tried to enrol under the same
-    /// name.
+    /// The time at which each enrolled host last contacted a member, by the id of its TLS key. For
+    /// a host that has made no contact, this is the time of the first check whether it is alive.
     heard: BTreeMap<KeyId, Instant>,
-    /// The time at which each rate limiter allows a full burst again. Each enrolled host has its
-    /// own limiter, stored under its TLS key. All new enrolments share the limiter under `None`.
+    /// The time at which each rate limiter's token bucket will be full again. Each enrolled host
+    /// has its own bucket, indexed by the ID of its TLS key. New enrolments share the bucket at
+    /// `None`.
     refilled_at: BTreeMap<Option<KeyId>, Instant>,
 }
 
@@ -138,7 +142,7 @@ pub(crate) enum HostError {
     Unprotected,
     #[error("too many enrolments, or changes of this host; try again")]
     TooFast,
-    /// A conflicting change of the enrolled hosts was committed first.
+    /// The request lost a race with another update to the list of enrolled hosts.
     #[error("{0}")]
     Overtaken(String),
     #[error(transparent)]
@@ -174,18 +178,19 @@ impl Registrar {
 }
 
 impl Activity {
-    /// Returns whether the host with the public key `key` has not checked in for [`SILENCE`]. Only
-    /// the time since this member became the leader counts.
+    /// Returns whether the host with the public key `key` has sent no heartbeat for at least
+    /// [`SILENCE`]. Time before this member became the leader does not count.
     fn is_silent(&mut self, key: KeyId, time_as_leader: Duration, now: Instant) -> bool {
-        // If this host key has never checked in, count its silence from now, because another member
-        // may have just enrolled the host.
+        // If the leader has never heard from this host, count it as heard now, because another
+        // member may have just enrolled it.
         let heard = *self.heard.entry(key).or_insert(now);
         now.duration_since(heard).min(time_as_leader) >= SILENCE
     }
 
-    /// Returns whether the rate limit allows another change to an enrolment, and if so counts the
-    /// change. `enrolled` identifies the host by its TLS key, and is `None` for a host that is not
-    /// enrolled yet.
+    /// Checks the rate limit for creating or updating a host's enrolment. If the request is
+    /// allowed, counts it and returns true.
+    ///
+    /// `enrolled` is the ID of the host's TLS key, or `None` for a new host.
     fn admit_update(&mut self, enrolled: Option<KeyId>, now: Instant) -> bool {
         let Rate { burst, interval } = if enrolled.is_some() {
             UPDATES
@@ -312,8 +317,9 @@ impl Service {
         let time_as_leader = self.find_time_as_leader();
         let now = Instant::now();
 
-        // Ignore the request unless this member leads. A former leader would forward the recorded
-        // hosts to the new leader, as if it had just heard from them.
+        // Ignore the request unless this member is the leader. A former leader that recorded these
+        // check-ins would forward them to the new leader, which would make them look more recent
+        // than they are.
         if time_as_leader.is_zero() {
             return false;
         }
@@ -368,8 +374,9 @@ impl Service {
                 return self.enrol(application).await.map(|()| None);
             }
             Err(error) => {
-                // Record the check-in despite the refusal. Otherwise the host would seem silent, and another could take its
-                // name.
+                // If the request is refused only because access control is disabled, still record
+                // that the host is alive. A host that seems to be gone could lose its name to
+                // another host.
                 if matches!(error, HostError::Unprotected) {
                     self.registrar()?.note_check_in(*key);
                 }
@@ -393,9 +400,10 @@ impl Service {
         Ok(checked.and_then(Result::err))
     }
 
-    /// Records that an enrolled worker has presented a new join token. The token is recorded
-    /// whatever its role, because the worker could use any token to enrol again after being
-    /// revoked.
+    /// Records that an enrolled worker holds another join token.
+    ///
+    /// Tokens for other roles are recorded too, because a revoked worker could enrol again with any
+    /// token that it holds.
     async fn record_later_token(&self, key: KeyId, claims: Claims) -> Result<(), HostError> {
         let Claims {
             id,
@@ -419,9 +427,9 @@ impl Service {
 
     /// Finds the stored enrolment of the host that sent `application`.
     ///
-    /// The enrolment may list only old CAs, for example after restoring a backup from before a
-    /// secret rotation. The host is then accepted only with an endorsement: a proof, issued by a
-    /// member, that the host has received a current CA.
+    /// An enrolment lists the CAs that the host has received. All of them may be obsolete, for
+    /// example after restoring a backup from before a secret rotation. The host must then present
+    /// an endorsement: a member's confirmation that the host has received a current CA.
     fn find_applicant(&self, application: &Application) -> Result<(String, Enrolment), HostError> {
         let key = application.key;
         let tls = &self.registrar()?.tls;
@@ -438,8 +446,8 @@ impl Service {
         found
     }
 
-    /// Returns a MAC of a host's `key` for each peer secret. The host presents these MACs later, to
-    /// prove that it received this member's CAs.
+    /// Returns one MAC of a host's TLS key ID for each peer secret. Each secret has its own CA, and
+    /// the host can later present the MAC to prove that it has received that CA.
     pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {
         self.registrar()
             .map(|registrar| registrar.tls.endorse(key))
@@ -556,7 +564,8 @@ impl Service {
         }
     }
 
-    /// Returns whether the cluster version supports timestamps, expiry and permanent revocation for enrolled keys.
+    /// Returns whether the cluster version supports timestamps, expiry and permanent revocation for
+    /// the TLS keys of enrolled hosts and clients.
     pub(super) fn has_key_details(&self) -> bool {
         self.applied().store.version() >= ClusterVersion::V5
     }
@@ -567,8 +576,9 @@ impl Service {
         self.commit(change).await
     }
 
-    /// Tries a change on a clone of the store, to get a typed error before committing it. This also
-    /// keeps a command that the cluster version does not support out of the log.
+    /// Dry-runs a change on a clone of the store before the change is committed. This yields a
+    /// typed error, and keeps commands out of the Raft log if the cluster version does not support
+    /// them.
     fn try_change(&self, change: &HostChange) -> Result<(), HostRefusal> {
         let mut trial = self.applied().store.clone();
         trial.change_hosts(change)

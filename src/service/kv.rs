@@ -1,4 +1,4 @@
-//! Authorized reads, writes and transactions.
+//! Serves v2 reads, writes and transactions, after checking the caller's permissions.
 
 use super::rights::{self, Scope};
 use super::{Clock, Position, Service, ServiceError};
@@ -18,7 +18,8 @@ pub(crate) struct Response<T> {
 }
 
 impl Service {
-    /// Reads a node from this member's applied state. Its listing omits the keys that the caller may not read.
+    /// Reads a node from this member's applied state. A directory listing omits the keys that the
+    /// caller may not read.
     #[inline]
     pub(crate) fn read(
         &self,
@@ -67,10 +68,9 @@ impl Service {
             };
             let Some((check, redaction)) = permit else {
                 let rules = self.applied().store.access_hash();
-                // If the access rules changed since the last attempt, return `RulesChanged` instead
-                // of a denial, so that the client retries. The denial could be wrong: if the
-                // earlier rules required no login, this request's credentials may have been
-                // ignored.
+                // If the access rules have changed since the last attempt, return `RulesChanged`,
+                // so that the client resends the request. A denial could be wrong, because the
+                // request's credentials may have been ignored under rules that required no login.
                 let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };

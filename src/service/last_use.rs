@@ -1,5 +1,7 @@
-//! Tracks when each enrolled host's TLS key was last used. A key counts as in use while it has an
-//! open connection. Tracking connections covers long watches, and adds no cost per request.
+//! Tracks when each enrolled host's TLS key was last used.
+//!
+//! A key counts as in use while a connection authenticated with it is open. Unlike tracking
+//! requests, this accounts for long-running watches, and costs nothing per request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,12 +11,11 @@ use super::{Service, unix_time};
 use crate::access::hosts::{Host, HostChange, Hosts, KeyId};
 use crate::util::tick::wait_for_tick;
 
-/// The minimum interval between the log entries in which a member records when hosts last used
-/// their TLS keys.
+/// The minimum interval between a member's writes of TLS key last-use times to the Raft log.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The resolution of recorded last-use times, in seconds. Periods are aligned to the wall clock, so
-/// that a single log entry can update the TLS keys of all connected hosts.
+/// The resolution, in seconds, of the stored time at which a client last used its TLS key. All
+/// clients' periods start together, so that one log entry can update all their times.
 const CLIENT_PERIOD: u64 = 60;
 const WORKER_PERIOD: u64 = 3600;
 
@@ -37,8 +38,8 @@ impl Uses {
         used.connections.clone()
     }
 
-    /// Returns the hosts' TLS keys whose last-use time in the store is out of date. Also stops
-    /// tracking keys that belong to no host.
+    /// Returns each host's TLS key ID and last-use time, if the time in the store needs updating.
+    /// Also stops tracking TLS keys that belong to no host.
     fn collect_unrecorded(&self, hosts: &Hosts, now: u64) -> Vec<(KeyId, u64)> {
         let mut unrecorded = Vec::new();
         self.lock().retain(|key, used| {
@@ -48,8 +49,8 @@ impl Uses {
             }
 
             let Some(host) = hosts.find_holder(*key) else {
-                // Keep tracking an unknown host key while it is in use, because its host may have
-                // enrolled after `hosts` was read.
+                // No host in `hosts` has this TLS key. Keep tracking the key while it is in use,
+                // because its host may have only just enrolled.
                 return used.time >= now;
             };
 
@@ -83,8 +84,8 @@ impl Service {
         Some(self.registrar().ok()?.uses.open(key, unix_time()))
     }
 
-    /// Returns when a host last used its TLS key. Includes uses at this member that are not yet
-    /// replicated.
+    /// Returns when a host last used its TLS key. Includes recent connections to this member that
+    /// are not recorded in the store yet.
     pub(crate) fn find_last_use(&self, host: &Host) -> Option<u64> {
         let key = &host.enrolment.identity.key;
         let local_use = self
@@ -94,8 +95,8 @@ impl Service {
         local_use.max(host.details.last_used)
     }
 
-    /// Periodically writes to the Raft log when hosts last used their TLS keys at this member.
-    /// Returns immediately if managed TLS is off.
+    /// Periodically commits the last-used time of each host TLS key that this member has seen in
+    /// use. Returns immediately if managed TLS is off.
     pub(crate) async fn record_uses(self: Arc<Self>) {
         while let Ok(registrar) = self.registrar() {
             wait_for_tick(INTERVAL).await;

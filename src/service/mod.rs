@@ -1,16 +1,17 @@
-//! Protocol-independent client operations. Request handlers only authenticate the caller and translate the wire format.
+//! Protocol-independent client operations. Request handlers only authenticate the caller and
+//! translate the wire format.
 //!
 //! - `kv`: authorized reads, writes and transactions.
 //! - `renewals`: renewal of all of a host's announced keys in one log entry.
 //! - `watch`: authorized, resumable watches.
 //! - `admin`: users, roles, alarms and backups.
-//! - `history`: the history of changes, and atomic changes of prefixes.
+//! - `history`: the change history, and atomic updates of all keys below a prefix.
 //! - `hosts`: enrolment and revocation, with managed TLS.
 //! - `clients`: the certificates of enrolled clients.
-//! - `last_use`: the time at which each enrolled key was last connected.
+//! - `last_use`: the time at which each enrolled host last used its TLS key.
 //! - `passwords`: hashing, and the cache of verified passwords.
 //! - `records`: the replicated records of rollouts and drains.
-//! - `bystanders`: enrolled clients, which take no part in rollouts.
+//! - `bystanders`: rollout requests from enrolled clients, whose hooks take no turns.
 //! - `reboot_lock`: listing and removal of the reboot lock's holders.
 //! - `drains`: the requests that begin and end drains.
 //! - `coordination`: the leader's rollout and drain decisions, from cluster version 6 on.
@@ -18,9 +19,9 @@
 //! - `turn_watch`: long polls from hosts that wait for their turn.
 //! - `returns`: detection of hosts that are back in service after a drain or reboot.
 //! - `observations`: host reports, converted to input for the coordinator.
-//! - `followers`: waiting for the hooks that watch a service announcement.
+//! - `followers`: waiting until hooks have applied a change to a service's announcement.
 //! - `output`: the command output of failed rollout steps.
-//! - `names`: hosts that share a name.
+//! - `names`: detection of hosts that share a name.
 //! - `eviction`: cleanup after a host is forgotten or revoked.
 //! - `rights`: the permissions that an operation needs, and the redaction of its result.
 //! - `v3`: the operations of the v3 API.
@@ -128,8 +129,8 @@ impl Clock {
         let now = applied.now();
         let mut zero = applied.store.wall_clock_zero();
         if zero == WallTime::default() {
-            // Derive the offset from this host's wall clock, because a migrated store records no
-            // offset until the leader has seen a key with a TTL.
+            // Compute `zero` from this host's wall clock if the store has no value for it. A
+            // migrated store gets that value only once the leader has seen a key with a TTL.
             let wall = crate::consensus::wall_clock().as_nanos();
             zero = WallTime::from_nanos(wall.saturating_sub(now.as_nanos()));
         }
@@ -193,7 +194,7 @@ impl Service {
         self.handle.applied()
     }
 
-    /// Waits for the driver's response to a health check.
+    /// Sends a health check to the thread that runs Raft, and waits for its response.
     pub(crate) async fn driver_health(&self) -> Result<DriverHealth, Refused> {
         self.handle.driver_health().await
     }
@@ -207,7 +208,6 @@ impl Service {
         }
     }
 
-    /// Returns the number of writes in progress.
     pub(crate) fn pending_writes(&self) -> usize {
         self.handle.pending_writes()
     }

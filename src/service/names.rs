@@ -12,17 +12,19 @@ use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, Rollou
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// A cap on how long a daemon that holds a turn must be silent before another daemon with the same
-/// host name may act. The cap applies only to requests that take no service down.
+/// The longest silence required of a daemon that holds a turn, before it is presumed gone and
+/// another daemon with the same host name may proceed. Applies only to requests that take no
+/// service down.
 ///
-/// Without the cap, one long-delayed request from the old process would make a restarted daemon
-/// look like a clone indefinitely.
+/// Other requests can require silence for the sender's whole uptime. One delayed message from the
+/// old process can then make a restarted daemon look like a clone indefinitely.
 const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// The tolerance when comparing a daemon's uptime with the age of a turn. It covers delayed grants and clock skew.
+/// The margin by which a daemon's uptime must exceed a rollout turn's age to show that the daemon
+/// started before the turn. It allows for clock skew and for delays in granting the turn.
 const GRANT_TIME_TOLERANCE: Duration = Duration::from_secs(10);
 
-/// The host that a request comes from.
+/// The identity of the host that sent a request.
 pub(crate) struct OwnHost {
     pub(crate) name: String,
     /// The daemon process that sent the request, used to tell apart hosts that were cloned from one
@@ -67,8 +69,8 @@ impl Service {
 /// the turn. Returns the verdict to send instead of applying the request, or `None` if the request
 /// may proceed.
 ///
-/// The check cannot race with a new grant, because any turn granted in the meantime makes the
-/// request outdated.
+/// It is safe for a turn to be granted right after this check, because the request is then rejected
+/// as outdated.
 pub(super) async fn fence_copies(
     store: &Store,
     reports: &Reports,
@@ -108,22 +110,23 @@ pub(super) async fn fence_copies(
 
     let uptime = host.instance.map_or(Duration::ZERO, |sender| sender.uptime);
     let required_silence = match condition {
-        // The sender has an unfinished change on disk, which shows that its machine held the turn.
-        // So wait only the minimum time before treating the daemon that holds the turn as gone.
+        // The sender has an unfinished change on disk, so it most likely is the turn's holder after
+        // a daemon restart, and not a second host with the same name. Require no extra period of
+        // silence from the old daemon.
         Some(Condition::Unfinished) => Duration::ZERO,
         Some(Condition::Working) => uptime,
         Some(Condition::New) | None => uptime.min(HARMLESS_WAIT_MAX),
     };
 
-    // If the sender is known to share its name with another host, make it wait even if the daemon
-    // that holds the turn is gone. The hook's command may still be running on that daemon's host.
+    // Make the sender wait while the daemon that holds the turn may be alive. If the sender is
+    // known to be a second host with the same name, make it wait in any case: the hook's command
+    // may still be running on the first host after its daemon has gone.
     if is_working_copy || !reports.has_ended(name, holder, required_silence).await {
         return Ok(Some(wait_for_namesake(name, &request.step)));
     }
 
-    // If several machines may share this host name, accept only a request that continues or ends a
-    // change in progress. Any other request may come from a clone of the machine that holds the
-    // turn.
+    // If cloned machines may share this host name, the sender may not be the machine that holds the
+    // turn. Accept the request only if it continues or ends the change in progress.
     let has_copies = reports
         .had_copy(name, holder)
         .unwrap_or_else(|| reports.is_contested(name) || predates_turn(store, group, name, uptime));
@@ -159,9 +162,9 @@ fn comes_from_turn(request: &Request) -> bool {
     }
 }
 
-/// Returns whether a daemon with this uptime was already running when the host `name` got its turn.
-/// Uses the replicated start time of the turn, because host reports are lost when all members
-/// restart.
+/// Returns whether a daemon with this `uptime` was already running when the host `name` got its
+/// turn. Relies only on replicated state, so it still works after a restart of all members has lost
+/// the host reports.
 fn predates_turn(store: &Store, group: &Group, name: &str, uptime: Duration) -> bool {
     let table = store.records().table();
     let Some(participant) = table.and_then(|table| table.state().participant(name, group)) else {

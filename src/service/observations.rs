@@ -21,7 +21,8 @@ use crate::fleet::rollout::{Group, to_service_keys};
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The trusted host reports, as input for a coordinator decision.
+/// The state of the fleet according to the trusted host reports. The leader bases its rollout
+/// decisions on it.
 pub(super) struct ObservedFleet {
     pub(super) hosts: BTreeMap<String, ObservedHost>,
     failing_followers: Vec<Follower>,
@@ -59,8 +60,10 @@ pub(super) fn observe_fleet(store: &Store, reports: &Reports) -> ObservedFleet {
     }
 }
 
-/// Returns the state hooks in all host reports. A hook from an unauthenticated sender is marked as untrusted. Its failure is
-/// reported to clients that wait for a change, but cannot trigger an undo.
+/// Collects the state hooks from all host reports.
+///
+/// Marks a hook as untrusted if the sender of its report is not authenticated. Clients that wait
+/// for a change see the failure of an untrusted hook, but that failure never triggers an undo.
 pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
     let mut observed = HookReports {
         is_incomplete: reports.may_lack_hosts(store),
@@ -117,14 +120,15 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
 }
 
 impl ObservedFleet {
-    /// Returns a failing hook that watches the service key `key`, which must be normalized by `to_service_keys`.
+    /// Returns a failing hook that watches the announced `key`, if there is one. Normalize `key`
+    /// with `to_service_keys` first.
     pub(super) fn find_failing_follower(&self, key: &str) -> Option<FollowerName> {
         if self.failing_followers.is_empty() {
             return None;
         }
 
-        // `key` is normalized, so its keyspace and leading slash are unknown. Try each possible
-        // original that exists in the store.
+        // Normalization has dropped the keyspace and the leading slash of `key`. Try each
+        // combination that exists in the store.
         let absolute = format!("/{key}");
         let spellings = [(Api::V2, &*absolute), (Api::V3, &*absolute), (Api::V3, key)];
         let follower = spellings
@@ -158,7 +162,6 @@ pub(super) fn list_hook_keys(hooks: &[Item]) -> BTreeMap<String, String> {
     keys.collect()
 }
 
-/// Lists the names of the hooks whose process has ended.
 fn list_stopped_hooks(hooks: &[Item]) -> Vec<String> {
     hooks
         .iter()
@@ -210,9 +213,10 @@ fn rank(item: &Item) -> (bool, u8) {
     (is_ending, order)
 }
 
-/// Converts an announcer's report to the coordinator's view of the service. Returns `None` for a
-/// key that directory listings omit, such as a hidden v2 key, because the service would always
-/// appear to be down.
+/// Converts an announcer's status to an `ObservedService`.
+///
+/// Returns `None` if the announced key does not appear in directory listings, as with a hidden v2
+/// key. The leader finds instances by listing keys, so it would always consider this service down.
 fn to_service(item: &Item) -> Option<ObservedService> {
     let key = to_service_keys(&[&[item.key_or_name().to_owned()]]).pop()?;
     let (_, name) = key.rsplit_once('/')?;

@@ -20,7 +20,8 @@ use crate::fleet::rollout::{
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The first release (major, minor) whose host reports include the progress of state hooks.
+/// The first oxetcd release, as (major, minor), in which hosts report the progress of their state
+/// hooks.
 const FIRST_VERSION_WITH_PROGRESS: [u32; 2] = [0, 4];
 
 /// The data needed to tell a client how far hooks have got in applying their keys.
@@ -121,7 +122,8 @@ impl Survey<'_> {
             };
             hide_redundant_loads(&mut progress.hooks);
 
-            // Include the hooks that the change has removed, so that their keys are not reported as unwatched.
+            // Count the keys of hooks that this change has removed as still watched. Without this,
+            // the change would be reported as writing keys that no hook watches.
             let removed = progress.hooks.iter().filter(|hook| {
                 self.fleet
                     .find(&hook.group, &hook.host)
@@ -228,9 +230,8 @@ impl Survey<'_> {
         scopes
     }
 
-    /// Lists the selected hooks whose progress is unknown, because their host runs a release older
-    /// than 0.4.0 and they take part in no rollout. Those releases do not even report whether a
-    /// hook is a state hook.
+    /// Lists the selected hooks that report no progress. These are hooks without `rollout` on hosts
+    /// older than 0.4.0. Event hooks are included, because those hosts do not report a hook's kind.
     fn list_unchecked(&self, is_selected: impl Fn(&KeyScope) -> bool) -> Vec<HookResult> {
         let mut unchecked = Vec::new();
 
@@ -318,8 +319,8 @@ fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
     results.into_values().collect()
 }
 
-/// Removes the result of loading a hook's definition if the list also has the result of running
-/// that hook on the same host.
+/// Removes a successful `hooks-from` result if the hook that it loaded has its own result on the
+/// same host, so that the hook is not listed twice.
 fn hide_redundant_loads(results: &mut Vec<HookResult>) {
     let hooks: BTreeSet<(String, String)> = results
         .iter()

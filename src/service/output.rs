@@ -1,9 +1,11 @@
-//! Keeps the command output of failed rollout steps out of the Raft log, and shows it to authorized
+//! Keeps the command output of failed hook steps out of the Raft log, and shows it to authorized
 //! callers.
 //!
-//! A hook sends the output when it reports the failed step, so the output is available as soon as
-//! the rollout halts. The host's status report also contains the output, which therefore survives a
-//! restart of the members. A hook without `rollout` uses only the status report.
+//! The output reaches the members in two ways:
+//!
+//! - A hook with `rollout` sends it along with the failure, so it is available as soon as the
+//!   rollout halts.
+//! - Every hook puts it in the host's status report, so it survives a restart of the members.
 
 use futures_util::future::join_all;
 
@@ -18,8 +20,8 @@ use crate::store::Store;
 const JOURNAL_WITHHELD: &str =
     "-- without access control, the journal is shown only with `show-output: readers` --";
 
-/// Removes the command output from a hook's rollout request. If the request reports a failure,
-/// keeps the output in this member's memory.
+/// Removes the command output from a hook's rollout request, so that secrets in it cannot reach the
+/// Raft log. The output of a failure is kept in this member's memory instead.
 pub(super) fn divert_output(
     store: &Store,
     caller: &Principal,
@@ -50,8 +52,8 @@ pub(super) fn divert_output(
 }
 
 impl Service {
-    /// Adds the output of the failed hook step to each halt in `overview`. Before the call, remove
-    /// from `overview` whatever `caller` may not see.
+    /// Adds the output of the failed hook step to each halt in `overview`. `overview` must already
+    /// be filtered down to what `caller` may see.
     pub(crate) async fn add_outputs(
         &self,
         caller: &Principal,
@@ -126,8 +128,8 @@ async fn add_output(
         return;
     }
 
-    // Withhold the command's output from a caller who may not read all of the hook's keys. For that
-    // caller, `halt.state` has already been cleared.
+    // An empty `halt.state` means that it was redacted, because the caller may not read all of the
+    // hook's keys. Withhold the command's output too.
     if halt.state.is_empty() {
         halt.is_output_withheld = true;
         return;
@@ -152,8 +154,8 @@ async fn add_output(
 
 /// Returns the step's output followed by the journal excerpt, or `None` if both are empty.
 fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
-    // Without access control, every caller counts as root. In that case, show the journal only if
-    // the hook sets `show-output: readers`.
+    // The journal is meant for root, but with access control off anyone counts as root. In that
+    // case, hide the journal unless the hook sets `show-output: readers`.
     let shows_journal = store.access().enabled || output.is_for_readers;
     let journal = if shows_journal || output.journal.is_empty() {
         &output.journal
@@ -185,9 +187,8 @@ fn find_reported(
     let hook = hooks.find(|hook| hook.name == group.hook)?;
     let mut output = hook.failure.as_ref()?.output.clone();
 
-    // If an unauthenticated sender reported the failure, show the output only to root. Other
-    // callers must be allowed to read all of the hook's keys, and a local user could pass that
-    // check by forging a report that lists fewer keys.
+    // If the failure's report was not authenticated, show the output only to root. Access for other
+    // users depends on the keys that the report lists, and a local user could forge that list.
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

@@ -17,7 +17,8 @@ use crate::access::User;
 /// The maximum number of concurrent hash computations. Each takes 19 MiB and about 20 ms of CPU time.
 const HASHES_MAX: usize = 2;
 
-/// How long a request may wait for a hashing permit.
+/// How long a request may wait for its password hashing to start, when `HASHES_MAX` or the
+/// per-address limit is reached.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The time for which a verified password stays cached after its last use.
@@ -38,7 +39,7 @@ pub(crate) struct Passwords {
     /// One single-permit semaphore per client IP address, so that one client cannot use up all of
     /// `permits`.
     permits_of_addresses: Mutex<HashMap<IpAddr, Arc<Semaphore>>>,
-    /// The verifications in progress.
+    /// The password checks in progress, so that identical concurrent logins can share one check.
     running: Mutex<HashMap<Login, Weak<Verification>>>,
     /// The cache of verified passwords, by user name.
     verified: Mutex<HashMap<String, Verified>>,
@@ -57,7 +58,6 @@ struct Verified {
     digest: [u64; 2],
     /// The user's password version at the time of verification.
     number: u64,
-    /// When this cache entry was last used.
     used: Instant,
 }
 

@@ -9,10 +9,10 @@ use crate::fleet::rollout::semaphore::{DIRECTORY, Note, Semaphore};
 use crate::store::transaction::{Comparison, Operation, Test};
 use crate::store::{Command, Content, NodeView, Outcome, Path, Store, Transaction};
 
-/// The maximum number of compare-and-swap conflicts when removing lock holders.
+/// The maximum number of compare-and-swap attempts when removing holders from the reboot lock.
 const ATTEMPTS_MAX: usize = 20;
 
-/// A snapshot of one group's reboot lock.
+/// A snapshot of one reboot lock. locksmith keeps a separate lock for each group of hosts.
 struct Lock {
     node: NodeView,
     semaphore: Semaphore,
@@ -111,9 +111,9 @@ impl Lock {
             ttl: None,
         }];
 
-        // Also delete the holder's note, a key named after its machine id. Check that the parsed
-        // path still ends in that id, because anyone who can write the lock could craft an id that
-        // points to another key.
+        // Also delete the key that describes the holder, which is named after the holder's machine
+        // id. Anyone who can write the lock could craft an id that resolves to another key, so
+        // check that the normalized path still ends in the id.
         let note = Path::parse(&Note::key(&holder.machine_id)).ok();
         let note = note.filter(|path| path.name() == holder.machine_id);
         if let Some(path) = note
@@ -143,9 +143,10 @@ pub(super) fn holds_reboot_lock(store: &Store, host: &str) -> bool {
     holders.any(|holder| holder.host.as_deref() == Some(host))
 }
 
-/// Reads the reboot lock of every locksmith group. The default group comes last, because locks are
-/// released in this order. Releasing the default group's lock deletes the record of the holder's
-/// host name.
+/// Reads the reboot lock of every group, in the order in which to release them.
+///
+/// The default group comes last. Releasing its lock also deletes the key with the holder's host
+/// name, which is needed to find that host in the other locks.
 fn read_locks(store: &Store) -> impl Iterator<Item = Lock> {
     let directory = store.peek(&format!("{DIRECTORY}/groups"));
     let groups = directory.map(|found| found.with_hidden(true).listing(false, store.clock()).nodes);

@@ -16,7 +16,8 @@ pub(crate) enum RecordError {
     /// The coordinator has refused a malformed request.
     #[error("{0}")]
     Invalid(String),
-    /// The state of the fleet does not allow the request.
+    /// The request conflicts with the fleet's current state, for example a drain that would take a
+    /// service down.
     #[error("{0}")]
     Conflict(String),
     /// The request cannot be granted yet, and the sender should retry.

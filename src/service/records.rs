@@ -26,7 +26,8 @@ use crate::store::Store;
 use crate::store::codec::encode_record_change;
 use crate::util::tick::wait_for_tick;
 
-/// How often a wait for drain changes checks whether the leader has been lost.
+/// The interval at which a request that waits for drain changes checks that the cluster still has a
+/// leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Service {
@@ -35,9 +36,9 @@ impl Service {
         Ok(list_visible(&self.read_latest().await?, caller, &[]))
     }
 
-    /// Lists records like [`Service::list_records`], plus the rollouts that overlap
-    /// `query.prefixes`. Before listing, asks the hosts of each rollout in `query.probe` to confirm
-    /// that they are up to date.
+    /// Lists rollouts and drains like [`Service::list_records`], and adds the rollouts whose keys
+    /// overlap `query.prefixes`. Before listing, asks the hosts of each rollout in `query.probe` to
+    /// confirm that they are up to date.
     pub(crate) async fn query_records(
         &self,
         caller: &Principal,
@@ -99,17 +100,17 @@ impl Service {
         Ok(self.applied().store.check_records()?)
     }
 
-    /// Waits until any drain changes after revision `after`, and returns the records of `host`. The
-    /// wait ends after `limit` at the latest. It also ends if this member has no leader, because
-    /// the member could then miss a change.
+    /// Waits until any drain changes after revision `after`, and returns the drains and turns of
+    /// `host`. Waits for at most `limit`. Returns early if this member has no leader, because it
+    /// could then miss a change.
     pub(crate) async fn wait_for_drains(
         &self,
         host: &str,
         after: u64,
         limit: Duration,
     ) -> OwnRecords {
-        // Also end the wait if `after` exceeds the current revision. This happens when a restore
-        // from a backup has reset the revision.
+        // Stop waiting when a drain has changed or there is no leader. Also stop if `after` is
+        // ahead of the current revision, as it can be after a restore from a backup.
         let has_ended = || {
             let applied = self.applied();
             let records = applied.store.records();
@@ -119,9 +120,9 @@ impl Service {
 
         if !has_ended() {
             let _ = tokio::time::timeout(limit, async {
-                // Take a lock, so that only the oldest waiting request polls. The others miss
-                // nothing: a change that ends their wait also ends the oldest request's wait, which
-                // frees the lock.
+                // Let only the oldest waiting request poll, while the others wait for this lock.
+                // Any change that ends their wait also ends the oldest request's wait, so they get
+                // the lock as soon as they need it.
                 let _poller = self.drain_poller.lock().await;
                 let mut records = self.handle.watch_records();
                 while !has_ended() {
@@ -141,7 +142,8 @@ impl Service {
         }
     }
 
-    /// Authorizes and applies a rollout step from the caller's own host.
+    /// Authorizes and handles a rollout request from a hook on the caller's own host, such as a
+    /// request for a turn or a report of its result.
     pub(crate) async fn take_step(
         &self,
         caller: &Principal,
@@ -167,7 +169,8 @@ impl Service {
 
         let is_failure = matches!(request.step, RolloutStep::Failed { .. });
         if let Some(view) = request.step.view_mut() {
-            // Clamp the index, because a halt at a future index would block every change up to that index.
+            // Limit the reported index to the store's current index. If a failure halted the
+            // rollout at a future index, the halt would block every change up to that index.
             view.index = view.index.min(match group.api {
                 Api::V2 => store.index(),
                 Api::V3 => store.keyspace().revision().unsigned_abs(),
@@ -182,9 +185,9 @@ impl Service {
                 };
                 for key in keys.iter().filter(|key| !is_fully_readable(key)) {
                     check_gap(&store, group.api, key, gap)?;
-                    // If the hook watches several keys, check both the key and its subtree. `gap`
-                    // describes the missing permission for only one key, and another key may lack a
-                    // different permission.
+                    // A hook with several keys still reports only one kind of missing permission
+                    // (`gap`), which may not be the kind that affects this key. Check both kinds:
+                    // for the key itself, and for its subtree.
                     if keys.len() > 1 {
                         check_gap(&store, group.api, key, Gap::Key)?;
                         check_gap(&store, group.api, key, Gap::Below)?;
@@ -211,7 +214,7 @@ impl Service {
         let recursive = request.recursive;
         let fenced = fence_copies(&store, reports, &host, (&group, &request)).await?;
 
-        // Keep command output out of the log, because it may contain secrets.
+        // Keep command output out of the Raft log, because the output may contain secrets.
         divert_output(&store, caller, reports, &host.name, &group, &mut request);
         let change = Change::Step {
             group: group.clone(),
@@ -254,8 +257,9 @@ impl Service {
             .to_queue(&|below| store.list_announced(below))
             .news(host, group);
 
-        // Use the queue position from the verdict, even if the queue has moved since. The host's
-        // next watch then sees the difference and reports it.
+        // Report the queue position that matches `response.verdict`, even if the queue has moved
+        // since. The host then watches from that outdated position, and is told of the move at
+        // once.
         if let Verdict::Wait(obstacle) = &response.verdict
             && !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
         {
@@ -352,9 +356,9 @@ impl Service {
             .await
     }
 
-    /// Commits a change directly to the log, as clusters below version 6 do. Returns `None` if the
-    /// cluster is at version 6 or later, or gets there during the write. The change must then go
-    /// through the coordinator.
+    /// Commits a rollout or drain change directly to the Raft log, which works only below cluster
+    /// version 6. Returns `None` if the cluster has reached version 6, even during this write. The
+    /// caller must then send the change to the leader's coordinator.
     async fn commit_legacy_change(
         &self,
         change: &Change,
@@ -378,8 +382,9 @@ impl Service {
         let verdict = match written.await?.result {
             Ok(_) => Verdict::Accepted,
             Err(_) if self.applied().store.has_coordinator() => return Ok(None),
-            // Report `Outdated`, so that the caller retries. On the retry, the dry run above finds
-            // the reason for the refusal without another write.
+            // The change was refused although the dry run (`try_record_change`) accepted it. Report
+            // `Outdated`, so that the caller retries. The next dry run then returns the reason for
+            // the refusal.
             Err(_) => Verdict::Outdated,
         };
         Ok(Some(Committed {
@@ -406,8 +411,8 @@ pub(super) fn to_origin(store: &Store, caller: &Principal, services: &[String]) 
     }
 }
 
-/// Normalizes a hook's key lists before they are written to the Raft log. Also takes `services` out
-/// of `hook`, and returns it.
+/// Normalizes the key lists in `hook` before they are written to the Raft log. Also empties
+/// `hook.services`, and returns the former contents.
 fn normalize(hook: &mut HookFacts, group: &Group) -> Vec<String> {
     hook.keys.retain(|key| *key != group.key);
     hook.keys.sort();

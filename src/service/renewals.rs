@@ -17,14 +17,15 @@ impl Service {
         self.applied().store.version() >= ClusterVersion::V6
     }
 
-    /// Renews the keys that are unchanged and that the caller may renew. Skips all v2 keys if `hides_v2` is set.
+    /// Renews the TTL or lease of each key in `renewals`. Skips a key if it no longer has the
+    /// expected index, or if the caller lacks permission. Skips all v2 keys if `hides_v2` is set.
     ///
-    /// The results do not say why a key was not renewed. The announcer learns the reason when it retries that key
-    /// individually.
+    /// The results do not say why a key was skipped. The announcer learns the reason when it
+    /// retries that key individually.
     ///
     /// # Errors
     ///
-    /// The cluster did not confirm the entry.
+    /// The cluster did not confirm the write.
     pub(crate) async fn renew_keys(
         &self,
         caller: &Principal,

@@ -1,8 +1,8 @@
-//! Detects when a host is back in service after a drain or reboot, below cluster version 6. Later
-//! versions leave this to the rollout coordinator.
+//! Detects when a host is back in service after a drain or reboot. Used only below cluster version
+//! 6, because the rollout coordinator does this in later versions.
 //!
-//! The leader infers the return from the host reports and the reboot lock, so no program on the
-//! host has to signal it.
+//! The leader infers that a host is back from the host's reports and from the reboot lock, so the
+//! host sends no explicit signal.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,9 +22,11 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const UNLOCKED_WAIT_MAX: Duration = Duration::from_secs(15);
 
 impl Service {
-    /// Tracks drained hosts while this member is the leader: records their services, and marks the
-    /// hosts as back in service when they return. Ends at cluster version 6, where the coordinator
-    /// does this work.
+    /// Records the services of drained hosts, and marks the hosts as back in service when they
+    /// return. Acts only while this member is the leader.
+    ///
+    /// Returns once the cluster reaches version 6, because the rollout coordinator then takes over
+    /// this work.
     pub(crate) async fn follow_returns(self: Arc<Self>, reports: Arc<Reports>) {
         let mut unlocked = BTreeMap::new();
         while !self.applied().store.has_coordinator() {

@@ -24,10 +24,10 @@ pub(super) enum Redaction {
     None,
     /// Hide the node as it was before the write.
     Previous,
-    /// Both the previous node and the current value. Used for a TTL refresh, whose result would
-    /// reveal an existing value that the caller may not read.
+    /// Hide both the previous node and the current value. Used for a TTL refresh, whose result
+    /// would reveal an existing value that the caller may not read.
     Value,
-    /// For a transaction, the previous state of each node that the caller may not read.
+    /// The previous state of those nodes that the caller may not read. Used for a transaction.
     Unreadable,
 }
 
@@ -81,8 +81,9 @@ pub(super) fn authorize_write(
         return None;
     };
 
-    // Require read permission for the key itself, not just for the keys below it. Even if the key
-    // is a directory now, it may hold a value by the time the command is applied.
+    // Redact the result unless the caller may read the key itself. Permission for the keys below it
+    // is not enough, because a directory may have been replaced by a value when the command is
+    // applied.
     let redaction = if rules.allows(caller, Need::Read, path.text()) {
         Redaction::None
     } else if matches!(command, Command::Refresh { .. }) {
@@ -125,9 +126,11 @@ fn may_transact(rules: &Rules, caller: Subject<'_>, transaction: &Transaction) -
         && steps.all(|step| may(need(step), step.path()))
 }
 
-/// Returns the permission that a single-key command needs. Also returns the kind of node for which
-/// that permission is not enough, and which therefore must not be at the key when the command is
-/// applied.
+/// Returns the permission that a single-key command needs, and the kind of node that must not be at
+/// the key when the command is applied.
+///
+/// For example, setting a TTL with plain write permission is allowed only while the key is not a
+/// directory.
 fn needed(command: &Command, is_directory: bool) -> Option<(Need, Absent)> {
     Some(match command {
         // To set a TTL on a directory, require write access to its whole subtree, because the

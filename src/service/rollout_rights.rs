@@ -1,5 +1,5 @@
-//! Checks a caller's permissions for rollouts and drains, and hides what the caller may not read
-//! when they are listed.
+//! Checks a caller's permissions for rollouts and drains, and filters listings down to what the
+//! caller may read.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use crate::fleet::report::table::HeardReport;
 use crate::fleet::rollout::{Gap, Group, ListedRollout, Obstacle, Overview, Refusal, StepTrust};
 use crate::store::{Path, Store};
 
-/// Lists the rollouts that have a key that the caller may read. Also lists the rollouts that
-/// overlap one of `prefixes`, if the caller may read that prefix.
+/// Lists the rollouts that the caller may see. A rollout is visible if the caller may read one of
+/// its keys, or may read an entry of `prefixes` that overlaps its keys.
 pub(super) fn list_visible(
     store: &Store,
     caller: &Principal,
@@ -67,13 +67,13 @@ pub(super) fn list_visible(
     overview
 }
 
-/// Masks each service instance key in `texts` that the caller may not read. Only the key's last
-/// segment is masked, which may be a network address. Service and host names stay visible to anyone
-/// who can see the rollout.
+/// Redacts the service instance keys in `texts` that the caller may not read. Only a key's last
+/// segment is hidden, because it may be a network address. Service and host names stay visible to
+/// anyone who can see the rollout.
 pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&mut String>) {
     texts.retain(|text| text.contains('/'));
 
-    // Mask long keys first, because one key may be a prefix of another.
+    // Mask longer keys first. Masking `/a/b` first would leave part of `/a/bc` visible.
     let hosts = store
         .records()
         .table()
@@ -172,7 +172,8 @@ pub(super) fn may_read_all(
 fn may_read_below(store: &Store, caller: &Principal, api: Api, key: &str) -> bool {
     let below = format!("{}/", key.trim_end_matches('/'));
     match api {
-        // Test the literal path `<key>/*`, because only a wildcard grant for the whole directory matches it.
+        // Check access to a key literally named `<key>/*`. Only a wildcard permission that covers
+        // the whole directory matches that name.
         Api::V2 => {
             store.hosts().admits(caller)
                 && (store.access()).allows(store.subject(caller), Need::Read, &format!("{below}*"))
@@ -214,7 +215,8 @@ pub(super) fn may_pause(store: &Store, caller: &Principal, group: &Group) -> boo
 
     may_write(&group.key)
         || match group.api {
-            // Test the literal path `<key>/*`, because only a wildcard grant for the whole directory matches it.
+            // Require write access to the whole directory. The literal path `<key>/*` tests this,
+            // because only a wildcard grant matches it.
             Api::V2 => may_write(&format!("{below}*")),
             Api::V3 => store.rights(caller).is_ok_and(|rights| {
                 rights.permits(Permission::Write, &KeyRange::prefix(below.as_bytes()))
@@ -222,21 +224,23 @@ pub(super) fn may_pause(store: &Store, caller: &Principal, group: &Group) -> boo
         }
 }
 
-/// Returns the principal whose permissions apply to a report, or `None` if the report must not influence any decision.
+/// Returns the identity of the host that sent a status report, for permission checks. Returns
+/// `None` if the report is untrusted, and must not influence rollouts or drains.
 pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Principal> {
     let report = &heard.report;
     let is_open = !store.access().enabled;
 
-    // Trust a member's report, because no other host can have stored it. Keep trusting the report
-    // after the member's removal, so that the cluster still notices when that host stops reporting.
+    // Trust a report with the role `Member`, because other hosts cannot submit a report with that
+    // role. Keep trusting it after the member is removed, so that the cluster still notices when
+    // that host stops reporting.
     if report.role == Role::Member {
         return Some(Principal::Root);
     }
 
     if let Some(host) = store.hosts().get(&report.name) {
-        // Reject a report that is marked as unauthenticated, because it was sent before the host
-        // enrolled. Accept a report whose `is_proven` is `None`. Members of older releases omit
-        // that field, but they still authenticate every report that uses an enrolled host's name.
+        // Reject a report marked as unauthenticated, because it was sent before the host enrolled.
+        // Accept an unmarked report (`None`): it came through a member of an older release, which
+        // authenticates enrolled hosts without recording that.
         let is_own = is_open || heard.is_proven != Some(false);
         let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
         let identity = Arc::new(host.enrolment.identity.clone());
@@ -284,7 +288,8 @@ pub(super) fn check_gap(store: &Store, api: Api, key: &str, gap: Gap) -> Result<
     Err(Refusal::Unreadable(api.label(key), grant))
 }
 
-/// Returns whether the caller may read the key of a rollout, or the keys below it.
+/// Returns whether the caller may read either `key` itself or the keys below it. `key` is the key
+/// that a rollout watches.
 pub(super) fn may_follow(store: &Store, caller: &Principal, api: Api, key: &str) -> bool {
     match api {
         Api::V2 => {

@@ -1,7 +1,8 @@
-//! Lists the keys that hooks use as templates, as reported by their hosts.
+//! Lists the keys in which hooks' templates are stored. The information has two sources:
 //!
-//! Every hook appears in its host's report. A hook with `rollout` also appears in the replicated records, which identify
-//! a trusted sender and survive a restart.
+//! - The hosts' status reports, which cover every hook.
+//! - The replicated rollout records, which cover only hooks with `rollout`. Unlike reports, they
+//!   survive a restart.
 
 use std::collections::BTreeMap;
 
@@ -21,8 +22,8 @@ use crate::store::{Path, Store};
 /// request.
 const STEP_BYTES_MAX: usize = 4096;
 
-/// Truncates a list of template keys to `STEP_BYTES_MAX`. A longer list is not refused, because a
-/// hook with many templates could then not take part in its rollout.
+/// Drops template key names from the end of `labels` until the rest fit in `STEP_BYTES_MAX`.
+/// Refusing a long list instead would keep a hook with many templates out of its rollout.
 pub(super) fn bound_source_keys(labels: &mut Vec<String>) {
     let mut bytes = 0;
     labels.retain(|label| {
@@ -32,11 +33,11 @@ pub(super) fn bound_source_keys(labels: &mut Vec<String>) {
 }
 
 impl Service {
-    /// Lists the keys that store templates and that the caller may read. Each comes with one hook
-    /// and host that use it.
+    /// Lists the keys that hooks use as templates, each with one example of a hook and host that
+    /// use it. Omits keys that the caller may not read.
     ///
-    /// With access control, only reports from authenticated hosts or root count, because a forged
-    /// report could block `etcdctl apply`.
+    /// The list is built from host reports. With access control, only reports from authenticated
+    /// hosts or root count, because a forged report could block `etcdctl apply`.
     pub(crate) fn list_template_uses(
         &self,
         caller: &Principal,
@@ -146,8 +147,8 @@ fn may_see(store: &Store, caller: &Principal, inputs: &TemplateInputs) -> bool {
     keys.any(|key| may_follow(store, caller, inputs.api, key))
 }
 
-/// Removes the warnings that mention a watched key, unless the caller may read everything that the
-/// hook watches there. Such warnings could reveal key names.
+/// Removes the warnings that could reveal key names to `caller`. A warning that mentions a watched
+/// key is kept only if the caller may read that key and all watched keys below it.
 fn hide_unreadable_names(
     store: &Store,
     caller: &Principal,

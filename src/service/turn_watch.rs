@@ -1,5 +1,5 @@
-//! Long polls from hooks and reboots that wait for their turn. One task evaluates the queue for every watch, and responds
-//! only to the watches whose status has changed.
+//! Serves the long polls with which hooks and reboots wait for their turn. A single task checks the
+//! queue on behalf of all polls, and responds to a poll when its status changes.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,28 +11,30 @@ use super::Service;
 use crate::fleet::rollout::{Obstacle, QueuePlace, QueueStatus, TurnWatch};
 use crate::store::FleetQueue;
 
-/// The minimum interval between queue evaluations. Their cost grows with the number of hosts, so bursts are batched.
+/// The minimum interval between recomputations of the queue of hosts that wait for a turn.
+/// Recomputing is expensive in a large fleet, so a burst of changes shares one recomputation.
 const EVALUATION_PAUSE: Duration = Duration::from_millis(10);
 
-/// The interval at which the queue is re-evaluated even if the rollout records are unchanged. This
-/// is needed because service announcements affect the queue without changing those records.
+/// The interval at which the rollout queue is re-evaluated even if no rollout record has changed.
+/// Polling is needed because a service announcement can unblock a host without changing any record.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long to wait before telling blocked hosts that another host is ahead of them. That host normally starts its turn
-/// within this time, so the delay avoids waking every waiter at each turn.
+/// The delay before telling a blocked host that it now only waits for a host ahead of it in the
+/// queue. The host ahead normally starts its turn within this time, which blocks the queue again.
+/// Without the delay, every waiting host would be woken at each turn.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
-/// The interval at which a hook's long poll checks for a lost leader, or for changed rollout
-/// records, access rules or cluster version. Any of these makes the hook resend its last rollout
-/// request.
+/// The interval at which a hook's long poll checks whether the hook must resend its last rollout
+/// request. It must if the leader is lost, or if the rollout records, access rules or cluster
+/// version have changed.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The average time between two resent steps at one member, at the least. With over 100 long polls,
 /// it lengthens [`STEP_INTERVAL`], so that the rate of these requests does not grow with the fleet.
 const STEP_SPACING: Duration = Duration::from_millis(300);
 
-/// The long polls of hooks that are waiting for rollout updates. Their number needs no limit here,
-/// because each belongs to an HTTP request, and the listener limits those.
+/// The pending long polls of hooks that wait for rollout updates. The list is bounded by the HTTP
+/// listener's limit on concurrent requests.
 #[derive(Default)]
 pub(super) struct TurnWatchers {
     watchers: Mutex<Vec<TurnWatcher>>,
@@ -42,8 +44,8 @@ pub(super) struct TurnWatchers {
 struct TurnWatcher {
     host: String,
     watch: TurnWatch,
-    /// The earlier request in the queue that this host must yield to, and the time since which it
-    /// has had to yield.
+    /// The request that is ahead of this host in the queue, and the time at which it first blocked
+    /// this host.
     preceded: Option<(Obstacle, Instant)>,
     response: Option<oneshot::Sender<QueueStatus>>,
 }
@@ -53,9 +55,9 @@ impl TurnWatchers {
         let (response, news) = oneshot::channel();
         let mut watchers = self.lock();
 
-        // If this request repeats a long poll that has timed out, reuse that poll's entry. Adding a
-        // new entry triggers an evaluation of every watch, which idle hooks would then cause with
-        // each poll.
+        // If this request renews a long poll that has timed out, reuse the existing entry. A new
+        // entry makes the background task re-evaluate all watches, which is too costly to do for
+        // every idle poll.
         let lapsed = watchers
             .iter_mut()
             .find(|watcher| watcher.is_continued_by(&host, &watch));
@@ -79,8 +81,10 @@ impl TurnWatchers {
 }
 
 impl TurnWatcher {
-    /// Returns whether this watcher has timed out, and `watch` repeats its request. The watcher can
-    /// then be reused. It cannot have missed an update, because each update removes the timed-out
+    /// Returns whether this watcher can be reused for `watch`: its long poll has timed out, and
+    /// `watch` is the same request again.
+    ///
+    /// A reused watcher cannot have missed an update, because each update removes all timed-out
     /// watchers.
     fn is_continued_by(&self, host: &str, watch: &TurnWatch) -> bool {
         self.host == host
@@ -122,8 +126,8 @@ impl Service {
     /// Waits until the queue status of a hook or reboot differs from `watch.known`, and returns the
     /// new status. If `limit` elapses first, returns `watch.known`.
     ///
-    /// Also returns `watch.known` early if repeating the hook's last rollout request might now get
-    /// a different response. This saves idle hooks from polling.
+    /// Also returns `watch.known` early to prompt the hook to resend its last rollout request, if
+    /// the response might now differ. Idle hooks therefore need not resend it periodically.
     pub(crate) async fn wait_for_turn(
         &self,
         host: String,
@@ -140,8 +144,8 @@ impl Service {
         }
     }
 
-    /// Waits for any of these events: the rollout records move on from `revision`, the access rules change, the cluster
-    /// version changes, or the leader is lost.
+    /// Waits until the revision of the rollout records differs from `revision`. Also returns if the
+    /// access rules or the cluster version change, or if the leader is lost.
     async fn wait_for_step_inputs_to_change(&self, revision: u64) {
         let read_rules = || {
             let store = &self.applied().store;
@@ -194,8 +198,8 @@ impl Service {
             return false;
         }
 
-        // Read the store only after locking the watchers, so that no watcher has seen a newer state
-        // than this copy.
+        // Copy the store only after locking the watcher list. Otherwise a watcher that has seen a
+        // newer state could be added in between, and be sent an outdated status.
         let store = self.applied().store.clone();
         let announced = |directory: &str| store.list_announced(directory);
         let queue = store.records().to_queue(&announced);

@@ -23,7 +23,7 @@ pub(crate) struct WatchRequest {
     pub(crate) since: Option<u64>,
 }
 
-/// The state in which a watch starts.
+/// The result of starting a v2 watch.
 pub(crate) enum WatchStart {
     /// A single-event watch found its event in the history.
     Found(Arc<Event>),
@@ -116,7 +116,8 @@ impl Watch {
         self.stream
     }
 
-    /// Returns whether the caller may read every key that this watch covers, so that permissions hide none of its events.
+    /// Returns whether the caller may read every key that this watch covers. If so, the caller
+    /// receives all events.
     pub(crate) fn is_unfiltered(&self) -> bool {
         if !self.interest.recursive {
             return self.may_read_key();
@@ -128,7 +129,7 @@ impl Watch {
         self.may_read(&format!("{directory}/\u{10ffff}"))
     }
 
-    /// Returns whether the caller may read a value of the watched key itself.
+    /// Returns whether the caller may read the watched key itself, as opposed to the keys below it.
     pub(crate) fn may_read_key(&self) -> bool {
         self.may_read(self.interest.path.text())
     }
@@ -160,8 +161,9 @@ impl Watch {
                     }
                     Some(_) => continue,
                     None if self.stream => break,
-                    // The subscription has ended without an event for the caller, so subscribe
-                    // again. This is safe, because a single-event watch has sent nothing yet.
+                    // This long poll's subscription has ended before delivering an event that the
+                    // caller may read. Subscribe again, which is safe because nothing has been sent
+                    // to the caller yet.
                     None => live.resume_at(),
                 },
             };
@@ -174,7 +176,8 @@ impl Watch {
 
     /// Fetches the past events from index `since` that the caller may read, and subscribes to later events.
     async fn subscribe(&mut self, since: Option<u64>) -> Result<Position, ServiceError> {
-        // Ask for all matches if permissions apply, because the caller may be unable to read the first match.
+        // With access control, fetch all matching events even for a single-event watch, because the
+        // caller may lack permission to read the first event.
         let needs_all_events = self.stream || self.caller != Principal::Root && self.rules.enabled;
         let started = self
             .service
@@ -195,7 +198,7 @@ impl Watch {
         (self.interest).is_visible_to(Subject { caller, host }, &self.rules, event)
     }
 
-    /// Returns whether the caller's rights are still those with which the watch began.
+    /// Returns whether the caller's permissions are unchanged since the watch began.
     fn confirm_rights(&mut self) -> bool {
         {
             let store = &self.service.applied().store;
@@ -203,9 +206,8 @@ impl Watch {
                 return false;
             }
 
-            // Recheck the caller's host name, because permission paths may contain `${host}`. A
-            // caller that had no host name when the watch began can gain one when the cluster
-            // version is raised.
+            // End the watch if the caller's permissions use `${host}` and its host name has
+            // changed. A caller can gain a host name when the cluster version is raised.
             let host = store.subject(&self.caller).host;
             if host != self.host.as_deref() {
                 let paths = self.rules.permissions(&self.caller).read;

@@ -14,7 +14,8 @@ use crate::store::{FleetDecision, Store};
 /// The maximum total size of the records in one log entry. It is well below the limits of the log and the peer protocol.
 const ENTRY_BYTES_MAX: usize = 4 << 20;
 
-/// Converts a decision made against `store` into log entries. Returns no entries if the decision changes nothing.
+/// Converts a decision of the rollout coordinator into Raft log entries. `store` is the state that
+/// the decision was based on. Returns no entries if nothing changes.
 pub(super) fn to_entries(
     store: &Store,
     term: u64,
@@ -28,8 +29,8 @@ pub(super) fn to_entries(
         return Vec::new();
     };
 
-    // Require only the service keys that the store can look up, because the log entry is refused if
-    // a required key is not found. The lookup always fails for a key with invalid UTF-8, whose
+    // The log entry is refused unless all of these service keys exist, so drop the keys that the
+    // store cannot find now. For example, a key with invalid UTF-8 is never found, because its
     // listed name differs from the stored bytes.
     let mut required_announcements = decision.required_announcements.clone();
     required_announcements.retain(|key| store.is_announced(key));
@@ -57,8 +58,8 @@ pub(super) fn to_entries(
     entries
 }
 
-/// Splits `update` into parts that fit `bytes_max`, at consecutive revisions. The records named in
-/// `decisive` are placed last.
+/// Splits `update` into parts that fit in `bytes_max`, and gives the parts consecutive revisions.
+/// `decisive` names the records that must be committed last.
 fn split(
     mut update: RecordUpdate,
     decisive: &BTreeSet<String>,
@@ -68,8 +69,8 @@ fn split(
         .documents
         .sort_by_key(|(name, _)| decisive.contains(name));
 
-    // Fill the parts from the end, so that the records named in `decisive`, which were sorted last,
-    // stay together in the last part.
+    // Fill the parts from back to front, so that the records just sorted to the end share the final
+    // part, and are committed together.
     let mut parts = Vec::new();
     let mut bytes = 0;
     for position in (0..update.documents.len()).rev() {
@@ -92,8 +93,9 @@ fn split(
         .collect()
 }
 
-/// Lists the records to commit last if an update is split over several log entries. These are the
-/// fleet, change and rollout records, and the records of `host`.
+/// Lists the records to put last if an update is split over several log entries, so that they take
+/// effect together. These are the fleet-wide record, the records of all key changes and rollouts,
+/// and the records of `host`.
 fn list_decisive_records(state: &FleetState, host: Option<&String>) -> BTreeSet<String> {
     let mut names = vec![RecordName::Fleet];
     names.extend(host.cloned().map(RecordName::Host));

@@ -1,4 +1,5 @@
-//! Caches the state hooks extracted from host reports, so that an idle fleet does not rebuild them on every tick.
+//! Caches the hook statuses that are extracted from host reports, so that the leader does not
+//! recompute them on every tick while nothing changes.
 
 use std::sync::Arc;
 
@@ -26,9 +27,8 @@ impl HookCache {
         state: &FleetState,
         reports: &Reports,
     ) -> &HookReports {
-        // Bypass the cache while a key change is rolling out. The change's outcome also depends on
-        // permissions, and the cache does not notice when those change, because it compares only
-        // the hosts' reports.
+        // Bypass the cache while a key change is rolling out. Deciding the change's outcome needs
+        // current permissions, but only a changed host report invalidates the cache.
         let has_open_change = store.last_key_change_id() > state.last_change
             || state.list_changes_in_progress().next().is_some();
         let is_steady =
@@ -42,9 +42,9 @@ impl HookCache {
         if !is_steady || !is_unchanged {
             self.hooks = observe_hooks(store, reports);
 
-            // Cache the result only if `self.hooks` and `heard` agree on which hosts have stopped
-            // reporting. They come from separate reads of the reports, and a heartbeat may have
-            // arrived in between.
+            // `self.hooks` and `heard` come from two separate reads of the host reports, and a
+            // heartbeat may have arrived in between. Skip caching if they disagree on which hosts
+            // have stopped reporting.
             let is_consistent = heard.iter().all(|host| {
                 let observed = self.hooks.hosts.get(&host.report.name);
                 observed.is_some_and(|observed| observed.is_silent == host.is_silent())

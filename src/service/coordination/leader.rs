@@ -1,4 +1,5 @@
-//! Runs the coordinator on the leader: collects its inputs, and commits one decision at a time.
+//! Runs the coordinator, which schedules rollouts, drains and reboots, on the leader. Collects its
+//! inputs, and commits its decisions to the Raft log one at a time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,10 +28,11 @@ use crate::store::codec::{encode_authored, encode_decision};
 use crate::store::{FleetDecision, Store};
 use crate::util::tick::next_tick;
 
-/// The interval at which the coordinator runs while a pending decision may depend on a host report.
+/// The coordinator's tick interval while a decision is pending. It is short, because a new host
+/// report may settle the decision.
 const BUSY_TICK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The tick interval while no decision is pending.
+/// The interval at which the coordinator runs while no decision is pending.
 const IDLE_TICK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The minimum interval between ticks, so that a burst of reports is handled in one tick.
@@ -57,14 +59,15 @@ pub(super) struct LeaderCoordinator {
     started: Instant,
     /// The coordinator's state, locked from the start of a decision until its log entry is applied.
     current: Arc<Mutex<TermCoordinator>>,
-    /// Whether a decision may soon depend on a host report, so that the leader should tick more
-    /// often. Caches [`Coordinator::is_busy`] as of the last decision.
+    /// The cached result of [`Coordinator::is_busy`] after the last decision. While it is true, the
+    /// leader ticks more often, to react quickly to host reports.
     is_busy: AtomicBool,
     /// Whether a member was unreachable when reports were last collected.
     lacks_member: AtomicBool,
 }
 
-/// The coordinator's in-memory state for one Raft term. A new term resets its timers.
+/// The coordinator's in-memory state for one Raft term. A new term starts with fresh state, which
+/// restarts all timers.
 #[derive(Default)]
 struct TermCoordinator {
     term: u64,
@@ -119,7 +122,8 @@ impl LeaderCoordinator {
                 continue;
             }
 
-            // Log only `Unable`, because other failures mean a loss of quorum or leadership, which Raft already logs.
+            // Run the coordinator's periodic decision, and log if it is unable to decide. Ignore
+            // other failures: they mean a loss of quorum or leadership, which Raft already logs.
             if let Ok(FleetReply::Unable(reason)) = self.clone().decide(None).await
                 && failures.is_new(&reason)
             {
@@ -129,13 +133,15 @@ impl LeaderCoordinator {
         }
     }
 
-    /// Decides `request`, and commits the decision to the Raft log. Without a request, runs the
-    /// coordinator's periodic evaluation.
+    /// Has the coordinator decide on `request`, and commits the decision to the Raft log. If
+    /// `request` is `None`, runs the coordinator's periodic evaluation.
     ///
     /// # Errors
     ///
-    /// A temporary refusal: this member is not the leader, lacks a quorum or is overloaded, or a
-    /// precondition of the log entry no longer held when it was applied.
+    /// Returns a temporary refusal in these cases:
+    ///
+    /// - This member is not the leader, lacks a quorum or is overloaded.
+    /// - A precondition of the decision no longer held when its log entry was applied.
     pub(super) async fn decide(
         self: Arc<Self>,
         request: Option<FleetRequest>,
@@ -147,8 +153,9 @@ impl LeaderCoordinator {
             self.gather_reports().await;
         }
 
-        // Wait for a read barrier. It ensures that earlier leaders' entries are applied. It also
-        // confirms the quorum, so that an isolated leader does not act on expired timers.
+        // Perform a linearizable read, so that all entries from earlier leaders are applied. The
+        // read also confirms the quorum, which keeps a partitioned leader from acting on its
+        // timeouts.
         self.handle.barrier().await.map_err(|_| NOT_LEADER)?;
         if let Some(request) = &request
             && let Some(reply) = self.confirm_repetition(request)
@@ -169,13 +176,12 @@ impl LeaderCoordinator {
             };
         }
 
-        // Decide in a separate task, which holds the lock on `current` until the decision is
-        // committed. This future is dropped if the client disconnects, which would release the lock
-        // too early.
+        // Spawn a task, so that the lock on `current` is held until the decision is committed.
+        // Without the task, a client disconnect would drop this future and release the lock early.
         let author = find_author();
         let deciding = tokio::spawn(async move {
-            // Commit any due decisions before handling an operator's command. They then get their
-            // own log entry, and are not attributed to the operator.
+            // Commit the coordinator's own pending decisions before handling an operator's command.
+            // With a separate log entry, those decisions are not attributed to the operator.
             if author.is_some() {
                 self.decide_and_commit(&mut current, None, None).await?;
             }
@@ -298,8 +304,8 @@ impl LeaderCoordinator {
         table.is_some_and(|table| applied.store.last_key_change_id() > table.state().last_change)
     }
 
-    /// Returns the Raft term if this member is the leader and schedules rollouts, as leaders do
-    /// from cluster version 6 on.
+    /// Returns the Raft term if this member runs the rollout coordinator. It does so while it is
+    /// the leader, from cluster version 6 on.
     fn find_own_term(&self) -> Option<u64> {
         let applied = self.handle.applied();
         let coordinates =
@@ -358,7 +364,9 @@ impl LeaderCoordinator {
             GATHER_TIMEOUT
         };
 
-        // Spawn a task, so that a slow member's reports still arrive for a later decision. `gather` has its own timeout.
+        // Gather the reports in a separate task, so that it continues after `limit` expires. A slow
+        // member's reports then arrive in time for a later decision. `gather` has its own timeout,
+        // which ends the task.
         let this = self.clone();
         let gathering = tokio::spawn(async move {
             let unreached = this.reports.gather().await;

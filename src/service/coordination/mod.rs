@@ -1,8 +1,9 @@
-//! Connects the daemon to the coordinator, which decides rollouts, drains and reboots from cluster
-//! version 6 on.
+//! Connects the daemon to the coordinator, which schedules rollouts, drains and reboots from
+//! cluster version 6 on. Any member can authorize a request and forward it to the leader.
 //!
-//! Any member can authorize a request and forward it to the leader. There, the `leader` module runs
-//! the coordinator, and the `entries` module converts its decision into log entries.
+//! - `leader` runs the coordinator on the leader.
+//! - `entries` converts the coordinator's decisions into log entries.
+//! - `hook_cache` caches the hook statuses from host reports.
 
 mod entries;
 mod hook_cache;
@@ -84,9 +85,9 @@ impl Service {
             self.barrier().await?;
         }
 
-        // Delay the response while a new leader is still collecting reports, or the host would
-        // retry in a busy loop. The host cannot watch for the end of this wait, because the wait is
-        // not part of the replicated state.
+        // If the request is blocked because a new leader is still collecting host reports, delay
+        // the response. The host cannot watch for the end of that phase, which is not replicated,
+        // and would retry in a busy loop.
         let blocker = committed.response.blocker.as_ref();
         if blocker.is_some_and(|blocker| blocker.kind == ListedBlocker::NEW_LEADER) {
             sleep(NEW_LEADER_PAUSE).await;

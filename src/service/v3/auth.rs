@@ -19,8 +19,8 @@ pub(crate) enum Restriction {
     User,
     /// Users with the role `root`, or anyone if access control is off.
     Root,
-    /// Users with the role `root`. If access control is off, `is_trusted` decides instead: it says
-    /// whether the caller is trusted because of its host or certificate.
+    /// Users with the role `root`. If access control is off, the caller is admitted only if
+    /// `is_trusted`, which is determined from the caller's host or certificate.
     Administrator { is_trusted: bool },
 }
 
@@ -101,8 +101,8 @@ impl Service {
         Ok(verify().ok_or(Error::InvalidToken)?)
     }
 
-    /// Returns whether the cluster version can represent a caller whose certificate names no
-    /// existing user. See [`Principal::of_certificate`].
+    /// Returns whether a client certificate may identify a caller even if no user of that name
+    /// exists. This needs cluster version 4. See [`Principal::of_certificate`].
     pub(crate) fn admits_certified_names(&self) -> bool {
         self.applied().store.version() >= ClusterVersion::V4
     }
@@ -196,7 +196,8 @@ impl Service {
         .await
     }
 
-    /// Creates a role. Creating the built-in role `root` succeeds too, because setup scripts for etcd do that.
+    /// Creates a role. Accepts the name `root` although that role is built in, because setup
+    /// scripts written for etcd create it.
     pub(crate) async fn add_role(&self, name: String) -> Result<Header, AdminError> {
         match name.as_str() {
             "" => Err(AdminError::RoleEmpty),
@@ -209,9 +210,10 @@ impl Service {
         }
     }
 
-    /// Returns whether the role `guest` exists but has no v3 permissions, so that it serves only
-    /// the v2 API. Unlike etcd 3, oxetcd creates `guest` automatically when access control is
-    /// enabled.
+    /// Returns whether the role `guest` exists only for the v2 API, without any v3 permissions.
+    ///
+    /// oxetcd creates that role automatically, but etcd 3 does not. A v3 request to create it must
+    /// therefore still succeed.
     fn has_implicit_guest(&self) -> bool {
         let applied = self.applied();
         let rules = applied.store.access();
@@ -243,7 +245,8 @@ impl Service {
         }
 
         if rules.roles.contains_key(&role) {
-            // Skip the user `root` when removing the role `root`, because that user can never lose it.
+            // Revoke the role from each user who has it. The exception is the user `root`, which
+            // can never lose the role `root`.
             let holders = rules.users.iter().filter(|(name, user)| {
                 user.roles.contains(&role) && (role != ROOT || *name != ROOT)
             });
@@ -271,8 +274,9 @@ impl Service {
 
         if permission.is_some() {
             let store = &self.applied().store;
-            // Check the use of `${host}` only in a new range. Granting an existing range again must
-            // always work, because that is how an operator reduces its permission.
+            // Validate `${host}` only in a range that the role does not have yet. An operator
+            // reduces a permission by granting the same range again, and that must never be
+            // refused.
             let is_new = store.grants().of_role(&role).all(|(old, _)| *old != range);
             if is_new && store.hosts().is_managed {
                 (store.check_range(&range)).map_err(|why| AdminError::Refused(why.to_string()))?;

@@ -12,8 +12,9 @@ use super::{Header, V3Error};
 use crate::access::Principal;
 use crate::store::mvcc::{self, KeyRange, KeyValue, Op, Operand, Operation, Put, Reply, Txn};
 
-/// The place of one lock or election call in its queue. Calls with the same lease share a key in
-/// the queue. Dropping a claim that has not been granted withdraws the call.
+/// One pending `Lock` or `Campaign` request in the queue of a lock or election. Requests with the
+/// same lease share one key in the queue. Dropping the claim before it is granted withdraws the
+/// request.
 pub(super) struct Claim {
     queue: Queue,
     put: Put,
@@ -46,8 +47,9 @@ impl Claim {
             };
 
             self.writes.done.clear();
-            // Rejoin the queue if the key was removed as abandoned. That happens when this call is
-            // too slow to rewrite the key after it reaches the head of the queue.
+            // Loop to rejoin the queue if this request's key was mistaken for abandoned and
+            // removed. That happens if the request is too slow to claim the key once it is first in
+            // the queue.
             if first.is_some() || !self.queue.was_unclaimed(&key) {
                 return Ok(first);
             }
@@ -107,16 +109,17 @@ impl Claim {
             } else if position.own.version == 1 {
                 return Ok(Some((position.own, position.header)));
             } else {
-                // Other calls with the same lease may share this key, so write it again to show
-                // that it is not abandoned. Keep its value, because another call may have set a
-                // newer value with `Proclaim`.
+                // Write the key again to show that it is still in use, because a request with the
+                // same lease may share the key and may have abandoned it. Keep the value, which
+                // `Proclaim` may have updated.
                 last = self.rewrite(caller, &key, self.to_touch()).await?;
             }
         }
         Ok(None)
     }
 
-    /// Writes the key again. Returns `None` without writing if `key` has been deleted or recreated.
+    /// Applies `put` to this call's existing key in the lock or election queue. Returns `None`
+    /// without writing if `key` has since been deleted or recreated.
     async fn rewrite(
         &mut self,
         caller: &Principal,
@@ -131,8 +134,8 @@ impl Claim {
 
     /// Commits a transaction built with [`Claim::with_reads`].
     ///
-    /// If the request is cancelled or times out, the write may still be applied. It therefore stays
-    /// in `self.writes`, so that its key can be withdrawn from the queue later.
+    /// The write is tracked in `self.writes`, because it may be applied even after the request is
+    /// cancelled or times out. Its key must then be removed from the lock or election queue.
     async fn write(&mut self, caller: &Principal, op: Op) -> Result<Option<Written>, V3Error> {
         op.validate(self.queue.service.limits.txn_ops)?;
         let operation = Operation::Kv(op);

@@ -12,14 +12,14 @@ use crate::store::mvcc::Operation;
 use crate::store::{Store, codec};
 use crate::util::tick::wait_for_tick;
 
-/// The interval at which a member checks that the cluster has its current client URLs.
+/// The interval at which a member checks that the client URLs stored for it in the cluster are up
+/// to date.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns the client URLs of member `id` to show to a v3 client, or an empty list if that member
 /// has not joined.
 ///
-/// `local` is the id of the member that serves the request if the client runs on that member's
-/// host, and `None` for a remote client.
+/// `local` is `None` for a remote client. For a client on this host, it is this member's id.
 pub(crate) fn list_client_urls(
     store: &Store,
     id: MemberId,
@@ -33,8 +33,8 @@ pub(crate) fn list_client_urls(
 
 fn choose_client_url<'a>(store: &'a Store, member: &'a Member, local: Option<MemberId>) -> &'a str {
     let is_loopback = |url: &str| Address::parse(url).is_ok_and(|address| address.is_loopback());
-    // Offer a loopback v3 URL only to a client on the host of `member`. If `member` has a loopback
-    // peer URL, it must run on the same host as the member that serves this request.
+    // Offer a loopback v3 URL only if the client runs on the same host as `member`. A local client
+    // does so if `member` is this member, or is a peer that this member reaches over loopback.
     let is_on_its_host = local.is_some_and(|id| id == member.id || is_loopback(&member.peer_url));
 
     let v3 = store.v3_url(member.id);
@@ -43,9 +43,10 @@ fn choose_client_url<'a>(store: &'a Store, member: &'a Member, local: Option<Mem
 }
 
 impl Service {
-    /// Records `url` in the store as this member's v3 URL. Keeps checking forever, because the
-    /// local store may be stale at startup, or may support v3 only after the cluster version is
-    /// raised.
+    /// Keeps this member's v3 URL in the store equal to `url`. Never returns.
+    ///
+    /// One check at startup is not enough: the local store may still be stale, or the cluster
+    /// version may not support v3 yet.
     pub(crate) async fn announce_v3_url(self: Arc<Self>, member: MemberId, url: Option<String>) {
         let differs = || {
             let store = &self.applied().store;

@@ -15,16 +15,16 @@ use crate::consensus::Role;
 use crate::service::Service;
 use crate::store::mvcc::Revision;
 
-/// The maximum interval between periodic compactions. As in etcd, the current revision is sampled
-/// ten times per interval.
+/// The maximum interval between periodic compactions. As in etcd, the compactor records the current
+/// revision ten times per interval, to learn which revisions are old enough to compact.
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
 
 /// The minimum interval between samples of the current revision.
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The interval between compactions when the retention is a number of revisions. It matches etcd's
-/// interval, because with a small retention, clients rely on old revisions staying readable until
-/// the next compaction.
+/// The interval between compactions when the retention is set as a number of revisions. It is the
+/// same as in etcd. A shorter interval could break clients that use a small retention, and count on
+/// old revisions staying readable for minutes.
 const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The schedule of automatic compactions. It does no I/O and reads no clock.
@@ -32,7 +32,7 @@ struct Schedule {
     rule: AutoCompaction,
     /// Recent revisions with their times, the oldest first.
     samples: VecDeque<(Duration, Revision)>,
-    /// The time before which no periodic compaction is due.
+    /// The earliest time for the next periodic compaction.
     next: Duration,
 }
 

@@ -1,6 +1,8 @@
-//! Locks and elections. They use the same keys as etcd's client library, so they interoperate with its client-side locks.
+//! Implements v3 locks and elections. They use the same keys as etcd's client library, so they
+//! interoperate with its client-side locks.
 //!
-//! Each is a queue of `NAME/LEASE` keys, ordered by create revision. The first key holds the lock or is the leader.
+//! A lock or election is a queue of `NAME/LEASE` keys, ordered by create revision. The owner of the
+//! oldest key holds the lock or wins the election.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,8 +19,9 @@ use crate::store::mvcc::{KeyRange, KeyValue, LeaseId, Op, OpResult, Operand, Put
 const DEFAULT_TTL: i64 = 60;
 
 impl Service {
-    /// Joins the queue `name` and waits to reach its head. Returns `None` if the key is deleted first, as when its lease
-    /// expires. If the call fails or is dropped, its [`Claim`] is withdrawn.
+    /// Adds a key to the queue of the lock or election `name`, and waits until the key is first.
+    /// Returns `None` if the key is deleted before then, for example because its lease expires. If
+    /// this call fails or is cancelled, it leaves the queue.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         caller: &Principal,
@@ -42,7 +45,8 @@ impl Service {
         Claim::new(Queue { service, range }, put).wait(caller).await
     }
 
-    /// Updates an election key's value if its create revision is still `created`. Returns `None` otherwise.
+    /// Sets the value that an election's leader publishes. Returns `None` without writing if the
+    /// leader's key no longer has the create revision `created`.
     pub(crate) async fn proclaim(
         &self,
         caller: &Principal,
@@ -91,7 +95,8 @@ impl Service {
     }
 }
 
-/// A stream of an election's successive leaders and the values that they proclaim.
+/// The stream behind the v3 election API's `Observe` call. It yields each new leader of an
+/// election, and each value that the leader proclaims.
 pub(crate) struct Observer {
     service: Arc<Service>,
     caller: Principal,
@@ -130,8 +135,8 @@ impl Observer {
                 return Ok((leader, header));
             };
 
-            // Put the watch back only if the leader's key still exists. After a deletion, a
-            // compaction or a loss of permission, the watch is dropped, so that the loop looks up
+            // Keep the watch for the next call only while the leader's key exists. If the key was
+            // deleted or the watch has ended, leave `self.watches` empty, so that the loop looks up
             // the leader again.
             if let (WatchResponse::Events(_, events), header) = watches.next().await? {
                 let values = events.iter().take_while(|event| !event.kv.is_tombstone());
@@ -156,7 +161,8 @@ impl Observer {
 
             let queue = [to_queue(&self.name)];
             let mut watches = service.watch_after(caller, queue, header, false).await?;
-            // Take the first event as the new leader, because in an empty queue it can only be a put.
+            // The election had no candidates, so the first event must create a candidate's key.
+            // Return that candidate as the leader.
             if let (WatchResponse::Events(_, events), header) = watches.next().await?
                 && let Some(event) = events.first()
             {
@@ -166,7 +172,7 @@ impl Observer {
     }
 }
 
-/// Pairs a key version with a header for the revision at which it was written.
+/// Returns `kv` with a copy of `header` whose revision is the one at which `kv` was written.
 fn as_written(kv: &Arc<KeyValue>, header: Header) -> First {
     let revision = kv.mod_revision;
     (kv.clone(), Header { revision, ..header })

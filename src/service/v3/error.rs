@@ -13,8 +13,8 @@ pub(crate) enum V3Error {
     /// The cluster did not confirm the operation.
     #[error("cluster unavailable: {0:?}")]
     Unavailable(Refused),
-    /// The operation may change a key that the history tracks, so it needs an author, and none was
-    /// supplied. Nothing was changed. The protocol layer then identifies the author and repeats the
+    /// The operation may change a key that the history tracks, but no author was supplied to record
+    /// with it. Nothing was changed. The request handler must identify the author and repeat the
     /// call.
     #[error("the operation needs its author")]
     NeedsAuthor,

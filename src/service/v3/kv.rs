@@ -13,8 +13,8 @@ const SWEEP_POLL: Duration = Duration::from_millis(10);
 const SWEEP_WAIT_MAX: Duration = Duration::from_secs(120);
 
 impl Service {
-    /// Executes an operation on keys. A read-only operation bypasses the log; it is linearizable unless all its ranges
-    /// are serializable.
+    /// Executes a v3 operation on keys. A read-only operation does not go through the Raft log. It
+    /// is still linearizable, unless the client asked for a serializable read of every range.
     pub(crate) async fn execute(
         &self,
         caller: &Principal,

@@ -18,12 +18,12 @@ const SINGLE_RENEWALS_MAX: usize = 64;
 /// The TTL and response header for each renewed lease. The TTL is 0 if the lease no longer exists.
 pub(crate) type Renewed = HashMap<LeaseId, (i64, Header)>;
 
-/// A lease as a client sees it.
+/// The result of a v3 `LeaseTimeToLive` request.
 pub(crate) struct LeaseStatus {
     /// The whole seconds until the lease expires.
     pub(crate) remaining: i64,
     pub(crate) granted: i64,
-    /// The keys attached to the lease, or an empty list unless they were requested.
+    /// The keys attached to the lease. Empty if the client did not ask for them.
     pub(crate) keys: Vec<Bytes>,
 }
 
@@ -42,8 +42,8 @@ impl Service {
         Ok(((id, ttl_of(&reply)), header))
     }
 
-    /// Renews leases, in one log entry if possible. Duplicate ids are ignored. If a renewal fails, returns the leases that
-    /// precede it in `ids`, together with the error.
+    /// Renews the leases in `ids`, in one log entry if possible. Duplicate ids are ignored. On
+    /// failure, returns the error together with the renewals that succeeded before it.
     pub(crate) async fn renew_all(
         &self,
         caller: &Principal,
@@ -60,9 +60,9 @@ impl Service {
             };
             match self.renew_together(&renewals).await {
                 Ok(renewed) => return (renewed, Ok(())),
-                // Fall back to individual renewals, which also work below cluster version 4. They
-                // allow partial success too: if the caller may not renew one lease, the leases
-                // before it are still renewed.
+                // The store has refused the batch, so renew the leases one by one. That works below
+                // cluster version 4 too, and renews the leases up to the first one that the caller
+                // may not renew.
                 Err(V3Error::Store(_)) => {}
                 Err(error) => return (Renewed::new(), Err(error)),
             }

@@ -13,7 +13,7 @@ use crate::store::mvcc::Revision;
 /// The interval at which a leadership transfer request is repeated.
 const TRANSFER_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The timeout for a whole leadership transfer.
+/// The total time allowed for a leadership transfer, including retries.
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(7);
 
 impl Service {
@@ -43,8 +43,10 @@ impl Service {
         self.handle.take_snapshot().await
     }
 
-    /// Transfers leadership to the voter `target`. Returns whether the leader changed. A follower can request leadership only
-    /// for itself, so it first becomes the leader and then transfers to `target`.
+    /// Transfers leadership to the voter `target`, and returns whether the leader changed.
+    ///
+    /// If this member is a follower, it takes over leadership first, because a follower cannot
+    /// request a transfer to a third member.
     pub(crate) async fn move_leader(
         &self,
         local_id: MemberId,

@@ -1,9 +1,15 @@
-//! The operations of the v3 API, for gRPC and the gateway alike.
+//! The operations of the v3 API, shared by gRPC and the HTTP gateway.
 //!
-//! - `kv`: ranges, writes, transactions and compaction. `lease`: leases. `watch`: streams of watches.
-//! - `auth`, `token`: users, roles and logins. `cluster`: the addresses of members. `maintenance`: hashes and leadership.
-//! - `concurrency`: locks and elections, on top of keys, leases and watches.
-//! - `queue`: the keys of a lock or election. `claim`: joining that queue. `withdrawal`: removing abandoned calls from it.
+//! - `kv`: ranges, writes, transactions and compaction.
+//! - `lease`: granting, renewing and revoking leases.
+//! - `watch`: watch streams.
+//! - `auth`, `token`: users, roles and logins.
+//! - `cluster`: the addresses of members.
+//! - `maintenance`: store hashes and leadership transfers.
+//! - `concurrency`: locks and elections, built on keys, leases and watches.
+//! - `queue`: the keys that form the queue of a lock or election.
+//! - `claim`: joining that queue.
+//! - `withdrawal`: removing abandoned requests from that queue.
 
 mod admin_error;
 mod auth;
@@ -66,7 +72,9 @@ impl Service {
         Header::of(&self.applied())
     }
 
-    /// Returns how long this member has lacked a leader with a quorum, or `None` if there is such a leader.
+    /// Returns how long this member has been without a working leader, or `None` if it has one. A
+    /// leader does not count while it refuses requests because too many of the cluster's initial
+    /// voters are missing.
     pub(crate) fn leaderless_for(&self) -> Option<Duration> {
         let applied = self.applied();
         let status = &applied.raft_status;
@@ -77,9 +85,11 @@ impl Service {
         Some(applied.origin.elapsed().saturating_sub(since))
     }
 
-    /// Catches up with the leader and returns true, or returns false if the cluster has no quorum.
-    /// Use this for calls that operators need during an outage, and that etcd serves from one
-    /// member's local state.
+    /// Waits until this member has caught up with the leader, and returns true. Returns false if
+    /// the cluster has no quorum, so that the caller can fall back to local state.
+    ///
+    /// Use this for requests that operators need during an outage, and that etcd also serves
+    /// without a quorum.
     ///
     /// # Errors
     ///
@@ -128,9 +138,10 @@ impl Service {
             .write_v3(mvcc::encode_for(caller, operation), None))
         .await?;
 
-        // If a write without an author was denied, make the transport repeat the call with the
-        // author. The store requires an author for keys whose changes the history records, and
-        // recording may have begun since the check above.
+        // A denial may only mean that the write had no author attached. The store requires one for
+        // keys that the history tracks, and tracking may have begun since the check above. If the
+        // author was missing, return `NeedsAuthor`, so that the transport repeats the call with the
+        // author.
         require_author(matches!(
             (&result, operation),
             (Err(Error::PermissionDenied), Operation::Kv(_))
@@ -148,7 +159,8 @@ impl Service {
     }
 }
 
-/// Authorizes an operation, and returns whether it may change a key that the change history tracks.
+/// Authorizes an operation. Returns true if it may write a key whose changes are recorded in the
+/// audit log.
 fn admit(store: &Store, caller: &Principal, operation: &Operation) -> Result<bool, Error> {
     store.authorize(caller, operation)?;
     Ok(store.is_tracked_operation(operation))

@@ -1,4 +1,5 @@
-//! Reads, watches and conditional writes on the queue of a lock or an election.
+//! Operations on the queue of a v3 lock or election: reading it, watching it, and writing to it
+//! conditionally.
 
 use std::sync::Arc;
 
@@ -12,11 +13,11 @@ use crate::store::mvcc::{
     SortTarget, Txn, WatchSpec,
 };
 
-/// The key at the head of a lock's or election's queue, and a response header with a revision at
-/// which that key was at the head.
+/// The key at the head of a lock or election queue, with a response header. The key was at the head
+/// as of the header's revision.
 pub(crate) type First = (Arc<KeyValue>, Header);
 
-/// The keys of one lock or election.
+/// The keys of the clients that hold or wait for one lock, or that campaign in one election.
 #[derive(Clone)]
 pub(super) struct Queue {
     pub(super) service: Arc<Service>,
@@ -71,7 +72,8 @@ impl Service {
 }
 
 impl Queue {
-    /// Returns a key's current position in the queue, or `None` if it has been deleted or recreated.
+    /// Returns the current position of `key` in the queue, or `None` if the key has been deleted or
+    /// recreated.
     pub(super) async fn locate(
         &self,
         caller: &Principal,
@@ -95,8 +97,8 @@ impl Queue {
         }))
     }
 
-    /// Waits until the caller's queue key, or the key just ahead of it, may have changed. With
-    /// `no_put`, only deletions count.
+    /// Waits until the caller's key in the lock or election queue, or the key just ahead of it, may
+    /// have changed. If `no_put` is set, waits only for a deletion.
     pub(super) async fn wait_for_change(
         &self,
         caller: &Principal,
@@ -169,7 +171,8 @@ pub(super) fn only_if(key: Bytes, operand: Operand, op: Op) -> Op {
     branch(key, operand, vec![op], Vec::new())
 }
 
-/// Returns a transaction that carries out `success` if a field of `key` equals `operand`, and `failure` otherwise.
+/// Builds a transaction that runs `success` if `key` matches `operand`, and `failure` if not.
+/// `operand` gives both the field to compare, such as the create revision, and its expected value.
 pub(super) fn branch(key: Bytes, operand: Operand, success: Vec<Op>, failure: Vec<Op>) -> Op {
     let compare = Compare {
         range: KeyRange::single(key),

@@ -21,14 +21,14 @@ const LIFETIME: u64 = 3600;
 /// use, so many clients never authenticate again.
 const IDLE_MAX: u64 = 300;
 
-/// The maximum number of tokens whose last use is tracked. An untracked token expires at the end of
-/// its lifetime, even if it is still in use.
+/// The maximum number of tokens whose last use is tracked. Using a tracked token extends its life.
+/// Tokens beyond this limit expire on schedule, even while in use.
 const IN_USE_MAX: usize = 65_536;
 
 /// The issuer and verifier of v3 login tokens.
 pub(crate) struct Tokens {
-    /// The token lifetime, in seconds. A configured token TTL sets both this field and `idle_max`.
-    /// Their defaults are [`LIFETIME`] and [`IDLE_MAX`].
+    /// The token lifetime, in seconds: the configured token TTL, or [`LIFETIME`] by default. A
+    /// configured TTL also replaces [`IDLE_MAX`] in `idle_max`.
     lifetime: u64,
     idle_max: u64,
     in_use: Mutex<InUse>,
@@ -37,14 +37,17 @@ pub(crate) struct Tokens {
 /// The kind of call that a token is sent with.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TokenUse {
-    /// A lease renewal, which is accepted even with an expired token. Older etcd releases check no
-    /// token on renewals, so clients do not log in again. A refusal would make Patroni older than
-    /// 4.1 demote its primary after switching to another member.
+    /// A lease renewal, which is accepted even with an expired token.
+    ///
+    /// Clients do not log in again for renewals, because older etcd releases check no token there.
+    /// For example, Patroni older than 4.1 would demote its primary if a renewal were refused after
+    /// it had reconnected to another member.
     Renewal,
     Other,
 }
 
-/// The last-use times of login tokens that have expired or will expire soon.
+/// The last-use times of login tokens that are near or past their expiry. They keep a token valid
+/// while it is still in use.
 #[derive(Default)]
 struct InUse {
     /// The Unix time of each token's last use, keyed by its signature.

@@ -21,8 +21,9 @@ pub(crate) struct Watches {
     stream: WatchStream,
     /// The hash of the access rules under which all watches were last authorized. `None` forces a reauthorization.
     rules: Option<u64>,
-    /// Whether the caller's credentials were ever valid. If not, its watches are refused but the stream stays open, because
-    /// reconnecting would not help.
+    /// Whether the caller's credentials were ever valid. If not, new watches are refused, but the
+    /// stream stays open: closing it would only make the client reconnect with the same
+    /// credentials.
     was_valid: bool,
     /// Responses to send before any further events, at most one per watch.
     queued: VecDeque<(WatchResponse, Header)>,
@@ -39,7 +40,8 @@ pub(crate) enum WatchResponse {
     /// etcd, the header has the store's current revision, even while the watch is replaying older
     /// events.
     Events(WatchId, Vec<WatchEvent>),
-    /// The given watch, or every watch if `None`, has reached the header's revision.
+    /// A progress notification: the watch has delivered all events up to the revision in the
+    /// response header. `None` means every watch of the stream.
     Progress(Option<WatchId>),
     /// The watch has ended, because the compaction at this revision removed its next events.
     Compacted(WatchId, Revision),
@@ -151,8 +153,9 @@ impl Watches {
             Some(Notice::Compacted(id, at)) => (WatchResponse::Compacted(id, at), header.revision),
             None => {
                 if is_busy {
-                    // Yield and poll again, so that a backlog does not starve other tasks. Once the
-                    // backlog is empty, `sync` registers the waker for new changes.
+                    // Ask to be polled again instead of looping, so that a backlog of events does
+                    // not starve other tasks. Without a backlog this is not needed, because `sync`
+                    // registers the waker for new changes.
                     context.waker().wake_by_ref();
                 }
                 return Poll::Pending;

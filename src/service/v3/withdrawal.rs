@@ -1,21 +1,23 @@
-//! Withdraws an abandoned call from the queue of a lock or an election, without affecting other
+//! Removes an abandoned lock or election request (a *call*) from its queue, without affecting other
 //! calls.
 //!
-//! All calls with the same lease share one key. A client that gives up and retries has several such
-//! calls, which can reach any members in any order. Each call writes the key, so each version of
-//! the key belongs to one call.
+//! All calls with the same lease share one key in the queue. A client that gives up and retries
+//! makes several such calls, which can reach different members in any order. Each call writes the
+//! key, so each version of the key belongs to one call.
 //!
-//! The key is removed only when no call can hold it or wait on it. That is true in two cases:
+//! The key is removed only when no call can be holding the lock or waiting for it. There are two
+//! such cases:
 //!
-//! - **Every call that wrote the key was abandoned.** An abandoned call records its versions in
-//!   [`WITHDRAWN`], unless it was the key's only writer. A call that was granted withdraws nothing.
-//! - **No call claims the key at the head of the queue**, as when a member dies during a call. A
-//!   call claims a shared key by writing it again once it reaches the head. Without that write, the
-//!   key has no holder. Older members and client libraries skip the write, so this case applies
-//!   only if every version is recorded as withdrawn or waiting.
+//! - **Every call that wrote the key was abandoned.** To make this detectable, an abandoned call
+//!   records its key versions in [`WITHDRAWN`]. It skips that if it was the only writer. A call
+//!   that got the lock is never withdrawn.
+//! - **The key reaches the head of the queue, and no call claims it.** This happens if a member
+//!   dies during a call. A waiting call claims a shared key by writing it again. Older members and
+//!   client libraries take the lock without that write. To rule them out, every version of the key
+//!   must be recorded as withdrawn or waiting.
 //!
 //! Each removal is conditional on the key's last write revision, so it fails if another call has
-//! written in the meantime.
+//! written the key in the meantime.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -34,12 +36,13 @@ use crate::store::mvcc::{KeyValue, OpResult, Operand};
 use crate::store::reserved::WITHDRAWN;
 use crate::store::{Command, Content, Path, encoding};
 
-/// The time after which a lock or election key at the head of its queue is removed, if none of the
-/// calls that share the key has claimed it.
+/// The time within which a waiting call must claim a shared lock or election key, by rewriting it,
+/// once the key is first in its queue. An unclaimed key is removed as abandoned.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
 
-/// The TTL of a [`Record`]. An abandoned lock or election key whose records have expired is no
-/// longer cleaned up, and stays until its lease ends.
+/// The TTL of a [`Record`], which marks a lock or election call as withdrawn or waiting. Abandoned
+/// keys are recognized by these markers. Once the markers expire, an abandoned key stays until its
+/// lease ends.
 const RECORD_TTL: Duration = Duration::from_secs(600);
 
 /// The time that a lock or election call waits in the queue before it writes a [`Record::Waiting`]
@@ -56,23 +59,24 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 enum Record {
     /// The client abandoned the lock or election request that wrote this version of the queue key.
     Withdrawn(i64),
-    /// The call that wrote this version of the key is still waiting. When the key reaches the head
-    /// of the queue, the call will claim it by writing it again.
+    /// The lock or election request that wrote this version of the queue key is still waiting. When
+    /// the key reaches the head of the queue, the request takes the lock or leadership by writing
+    /// the key again.
     Waiting(i64),
     /// The key was removed because it reached the head of the queue, and no waiting call took the
     /// lock or leadership.
     Unclaimed,
 }
 
-/// The writes that one lock or election call has made to its key in the queue, since the key was
-/// created.
+/// The writes that one lock or election call has made to its queue key. The list starts over if the
+/// key is deleted and created again.
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) done: Vec<Written>,
     /// The write in flight. It resolves to `None` if it finds that the queue key was deleted.
     pub(super) pending: Option<BoxFuture<'static, Result<Option<Written>, V3Error>>>,
-    /// A guard that delays the member's shutdown until this call has left the queue, so that no key
-    /// is left behind.
+    /// A guard that delays the member's shutdown until this call has removed its key from the lock
+    /// or election queue.
     pub(super) stop_delay: Option<StopDelay>,
 }
 
@@ -104,8 +108,9 @@ impl Queue {
     /// Withdraws an abandoned lock or election call from the queue. Acts as root, because the
     /// caller may have lost its write permission in the meantime.
     pub(super) async fn withdraw(self, mut writes: Writes) {
-        // Wait for the write in flight, and warn if its result is lost, as when a snapshot is
-        // installed. The write cannot be withdrawn without knowing which version it created.
+        // Wait for the write in flight, because withdrawing it requires knowing which key version
+        // it created. Warn if the write's result is lost, which can happen when this member
+        // installs a snapshot.
         if let Err(V3Error::Unavailable(Refused::Unanswered)) = writes.finish().await {
             let name = String::from_utf8_lossy(&self.range.key);
             warn!(
@@ -121,8 +126,8 @@ impl Queue {
         }
     }
 
-    /// Returns whether the queue key `kv` was deleted because it reached the head of its queue, and
-    /// no lock or election request claimed it there.
+    /// Returns whether the queue key `kv` was deleted as unclaimed. That happens if the key reaches
+    /// the head of its queue, and no waiting request takes the lock or leadership.
     pub(super) fn was_unclaimed(&self, kv: &KeyValue) -> bool {
         self.is_recorded(kv, Record::Unclaimed)
     }
@@ -132,15 +137,15 @@ impl Queue {
     pub(super) async fn record_waiting(&self, kv: &KeyValue) -> Infallible {
         tokio::time::sleep(RECORD_WAITING_AFTER).await;
         loop {
-            // Ignore a failure. The record is only used to clean up the key if this call is
-            // abandoned, and without the record that cleanup just takes longer.
+            // Ignore a failure, because the record is only an optimization. It speeds up the
+            // removal of the queue key if this call is abandoned.
             let _ = self.record(kv, Record::Waiting(kv.version)).await;
             tokio::time::sleep(RECORD_TTL / 2).await;
         }
     }
 
-    /// Returns whether every call that wrote this queue key, up to `kv.version`, is recorded as
-    /// abandoned or still waiting.
+    /// Returns whether every lock or election call that has written the key `kv` is recorded as
+    /// either abandoned or still waiting. Each version of the key belongs to one call.
     fn has_only_known_calls(&self, kv: &KeyValue) -> bool {
         (1..=kv.version).all(|version| {
             self.is_recorded(kv, Record::Withdrawn(version))
@@ -165,7 +170,8 @@ impl Queue {
                 .await?;
         }
 
-        // Read only after recording, so that if two calls withdraw concurrently, the later call sees both records.
+        // Reread the key only after this call's withdrawal is recorded. If two calls withdraw
+        // concurrently, the later call then sees both withdrawals and can remove the key.
         let Some(Position { own, .. }) = self.locate(&Principal::Root, &last.own).await? else {
             return Ok(());
         };
@@ -180,17 +186,17 @@ impl Queue {
         Ok(())
     }
 
-    /// Removes a lock's or election's key once it has been at the head of its queue for
-    /// [`UNCLAIMED_MAX`]. Keeps the key if a waiting call claims it by writing a version newer than
-    /// `last`.
+    /// Removes the key `last` from its lock or election queue if it stays at the head for
+    /// [`UNCLAIMED_MAX`] without being claimed. A waiting request claims the key by writing it
+    /// again.
     async fn remove_if_unclaimed(&self, last: &KeyValue) -> Result<(), V3Error> {
         let mut are_calls_known = false;
         while let Some(position) = self.locate(&Principal::Root, last).await?
             && position.own.mod_revision == last.mod_revision
         {
-            // Check whether every request that wrote the key is recorded as withdrawn or waiting.
-            // Once that is true, do not check again, because those records may expire while the key
-            // is still queued.
+            // The key may be removed only if every request that wrote it is marked as withdrawn or
+            // waiting. Remember a positive result, because the markers may expire while the key is
+            // still queued.
             are_calls_known = are_calls_known || self.has_only_known_calls(last);
             let is_first = position.before.is_none();
 
@@ -217,8 +223,11 @@ impl Queue {
         Ok(matches!(result, OpResult::Txn { succeeded, .. } if succeeded))
     }
 
-    /// Stores the marker `record` for the lock queue key `kv`. This fails if the store is full. A
-    /// key that several calls have shared and abandoned may then remain until its lease ends.
+    /// Stores `record`, a marker that helps to clean up the lock queue key `kv` after abandoned
+    /// calls.
+    ///
+    /// A full store does not accept the marker. If several calls shared the key and all were
+    /// abandoned, the key may then remain until its lease ends.
     async fn record(&self, kv: &KeyValue, record: Record) -> Result<(), Refused> {
         let command = Command::Set {
             path: to_path(kv, record),
@@ -233,8 +242,8 @@ impl Queue {
     }
 }
 
-/// Returns the reserved v2 key that stores `record` for `kv`, a key in the queue of a v3 lock or
-/// election.
+/// Returns the reserved v2 path of the marker `record`. `kv` is the v3 lock or election key that
+/// the marker describes.
 fn to_path(kv: &KeyValue, record: Record) -> Path {
     let created = kv.create_revision;
     let key = encoding::hash::bytes(&kv.key);

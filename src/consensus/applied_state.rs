@@ -33,7 +33,7 @@ pub struct AppliedState {
 pub struct RaftStatus {
     /// The latest Raft term that this member knows of. Each election starts a higher term.
     pub term: u64,
-    /// The member's role in the current term.
+    /// The member's Raft role, such as leader or follower.
     pub role: Role,
     /// The leader of the current term, if known.
     pub leader: Option<MemberId>,
@@ -55,7 +55,8 @@ pub struct RaftStatus {
 pub enum DiskStatus {
     /// The disk has free space, and completes writes in time.
     Working,
-    /// A write has not completed for longer than an election timeout.
+    /// A WAL write has been pending for at least 1.5 election timeouts, or the kernel reports stuck
+    /// I/O.
     Stalled,
     /// The disk has no space for new keys and values.
     Full,

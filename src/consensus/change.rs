@@ -19,8 +19,9 @@ pub use crate::compat::driver::Change;
 /// A change of the membership or of the cluster's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ClusterChange {
-    /// Admit a member as a learner, which becomes a voter once it has caught up. For a known member, record
-    /// its name and addresses. A dead member with the same name is removed by the same entry.
+    /// Admit a new member as a learner, which becomes a voter once it has caught up. For an
+    /// existing member, update its name and addresses. The same log entry removes any dead member
+    /// that has the same name.
     Join(JoinRequest),
     /// Admit a host like [`Self::Join`], using a join permit: a reservation of the given member id
     /// for the host's peer URL.
@@ -38,15 +39,14 @@ pub(crate) enum ClusterChange {
     Configure(Settings),
     /// Carry out a membership change that an operator requested through the v3 API.
     Requested(MemberChange),
-    /// Mark a single-member cluster as configured with etcd 3's options, so that only operators
-    /// change its membership. Requires cluster version 4.
+    /// Record that this single-member cluster was configured with etcd 3's options. Its membership
+    /// then changes only at an operator's request, as in etcd 3. Requires cluster version 4.
     MarkAsEtcd3,
     /// Carry out an operator's change, and record its author.
     Authored(Author, Box<Self>),
 }
 
 impl ClusterChange {
-    /// Splits the change into its author, if any, and the inner change.
     pub(super) fn split_author(&self) -> (Option<&Author>, &Self) {
         if let Self::Authored(author, change) = self {
             return (Some(author), change);
@@ -55,7 +55,6 @@ impl ClusterChange {
     }
 }
 
-/// One step of a change of Raft's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     AddVoter(u64),
@@ -72,12 +71,13 @@ pub(super) enum Plan {
     /// Propose one log entry that holds this store command and these changes to Raft's
     /// configuration.
     Propose(Command, Vec<Step>),
-    /// Propose a change to which hosts may join, with the steps that change Raft's configuration.
+    /// Propose one log entry that changes which hosts are permitted to join, and applies these
+    /// steps to Raft's configuration.
     ChangePermits(PermitChange, Vec<Step>),
     /// Transfer leadership: the leader itself is to be removed.
     TransferLeadership,
-    /// Wait until the members that the change needs have confirmed that they are reachable, or have
-    /// timed out.
+    /// Postpone the change, because it depends on members that have neither confirmed that they are
+    /// reachable nor timed out.
     AwaitResponses,
 }
 
@@ -171,8 +171,8 @@ fn decide_admission(
     store: &Store,
     liveness: &Liveness,
 ) -> Result<Admission, Refusal> {
-    // Reject a name that belongs to an enrolled host. Make an exception if a member already has that name, so that the
-    // member can still change its address or be replaced.
+    // Reject a joining member whose name is taken by an enrolled host. If an existing member has
+    // that name too, allow the request: it changes that member's address or replaces the member.
     let name = &request.member.name;
     if store.hosts().get(name).is_some() && !store.has_member_named(name) {
         return Err(Refusal::conflict(format!(
@@ -197,7 +197,8 @@ fn decide_admission(
     admit(request, &state)
 }
 
-/// Plans the promotion of a learner that has caught up. If it must stay a learner, only its join permit is updated.
+/// Plans the promotion of a learner that has caught up. A member that was explicitly added as a
+/// learner is not promoted; only its permission to join, which it no longer needs, is removed.
 fn plan_caught_up(id: MemberId, store: &Store, configuration: &Configuration) -> Plan {
     let steps = vec![Step::AddVoter(id.get())];
     match (store.permit(id), store.stays_learner(id)) {
@@ -242,7 +243,8 @@ fn plan_addition(
 
     let voters = check_addition(permit, learners_max, &members, liveness)?;
     if store.missing_voters().next().is_some() {
-        // Refuse until every initial voter has caught up and votes.
+        // Refuse to add a member while any of the cluster's initial voters has yet to join and
+        // catch up.
         return Err(ChangeError::Unhealthy.into());
     }
 
@@ -261,7 +263,8 @@ fn plan_addition(
     })
 }
 
-/// Plans a change of the peer URLs of a member or a join permit. A member that has joined can have only one URL.
+/// Plans an update of the peer URLs of member `id`, which need not have joined yet. A member that
+/// has joined can have only one URL.
 fn plan_update(id: MemberId, urls: &[String], store: &Store) -> Result<Plan, Refusal> {
     let members = store.listed_members();
     find_listed(id, &members)?;
@@ -330,7 +333,8 @@ fn removal(id: MemberId, configuration: &Configuration) -> Vec<Step> {
     }
 }
 
-/// Returns the name of member `id`. The name is empty if the id appears only in Raft's configuration or in a join permit.
+/// Returns the name of member `id`. The name is empty if the id is known but has no member record,
+/// as for a host that is permitted to join but has not yet done so.
 fn find_name(
     id: MemberId,
     store: &Store,

@@ -1,4 +1,4 @@
-//! The errors of starting and running the driver.
+//! Errors from starting and running the consensus driver.
 
 use std::io;
 
@@ -15,7 +15,7 @@ pub enum StartError {
     Thread(#[source] io::Error),
 }
 
-/// The reason why the driver ended without being told to.
+/// A failure that has stopped the Raft driver's event loop.
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
     /// A write or sync of the write-ahead log failed, or a snapshot that was just written could not be read back.

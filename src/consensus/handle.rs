@@ -88,12 +88,11 @@ impl Handle {
         result.await.unwrap_or(Err(Refused::Stopping))
     }
 
-    /// Submits an encoded v3 command at once, even if the returned future is never polled. The
-    /// errors are those of [`Handle::write_v2`].
+    /// Submits an encoded v3 command at once, even if the returned future is never polled. Fails in
+    /// the same cases as [`Handle::write_v2`].
     ///
-    /// A command that has timed out may still be applied later. If `overdue` is given, that timeout
-    /// is sent on `overdue` instead of being returned. The future then keeps waiting for the
-    /// result, so that the caller can undo the command.
+    /// If `overdue` is set, a timeout is reported on that channel, and the future keeps waiting.
+    /// This lets the caller undo a command that is applied after its timeout.
     pub(crate) fn write_v3(
         &self,
         command: Bytes,
@@ -148,7 +147,8 @@ impl Handle {
         self.shared.stop_delays.closed().await;
     }
 
-    /// Requests a leadership transfer to `member`, without retrying. A leader may name any voter, a follower only itself.
+    /// Requests a leadership transfer to `member`, without retrying. On the leader, `member` may be
+    /// any voter. On a follower, it must be that follower.
     pub(crate) fn request_leader(&self, member: MemberId) {
         submit(&self.inputs, DriverRequest::TransferLeadership(member));
     }
@@ -169,7 +169,7 @@ impl Handle {
         &self.shared.watches
     }
 
-    /// Returns a receiver that is notified after a change of the rollout and drain records is applied.
+    /// Returns a receiver that is notified whenever this member's rollout and drain records change.
     pub(crate) fn watch_records(&self) -> watch::Receiver<u64> {
         self.shared.records_revision.subscribe()
     }
@@ -217,8 +217,8 @@ impl Handle {
         receiver.await.map_err(|_| Refused::Stopping)
     }
 
-    /// Searches the history on the caller's thread if `since` is far behind, to spare the driver a long scan. Returns `None`
-    /// if the driver should start the watch.
+    /// Searches the event history on the caller's thread, so that a long scan does not block the
+    /// Raft driver. Returns `None` if `since` is recent enough for the driver to do the search.
     fn search_history(
         &self,
         interest: &Interest,

@@ -1,7 +1,8 @@
-//! Everything the driver receives: requests of this member, messages of peers, and reports of the disk, the
-//! transport and the jobs it started.
+//! The inputs of the consensus driver: this member's requests, messages from peers, and results
+//! from the disk, the transport and background jobs.
 //!
-//! These types depend on neither the driver nor the handle, so both can import them without a cycle.
+//! These types have their own module so that the driver and the handle can both import them without
+//! a cycle.
 
 use std::panic::RefUnwindSafe;
 use std::sync::Arc;
@@ -19,12 +20,13 @@ use crate::wal::{SnapshotMeta, StorageError};
 
 pub use crate::compat::driver::{Input, Inputs, Request};
 
-/// The sending side of the driver's queue. The queue is unbounded, but each source is bounded:
+/// The sending side of the driver's input queue. The queue has no size limit, because each producer
+/// is limited:
 ///
-/// - Writes and peer messages hold a semaphore permit.
-/// - A connection waits for the response to its read barrier or watch request.
-/// - Leadership transfers are retried at an interval until they time out.
-/// - Reports only follow work that the driver started.
+/// - Writes and peer messages each hold a semaphore permit.
+/// - A connection that sends a linearizable read or a watch request waits for the response.
+/// - Leadership transfers are retried only at an interval, until they time out.
+/// - I/O results arrive only for work that the driver itself started.
 pub(crate) type InputSender = mpsc::UnboundedSender<DriverInput>;
 
 pub(crate) enum DriverInput {
@@ -60,8 +62,8 @@ pub(crate) enum DriverInput {
     Health(oneshot::Sender<DriverHealth>),
     /// The given authenticated peer reports that it has durably recorded this member's removal.
     Removed(MemberId),
-    /// The given peer reports that another process with this member's key serves the cluster. The text describes both
-    /// processes.
+    /// The given peer reports that another process is already running with this member's identity,
+    /// as after a copy of the data directory. The string describes both processes.
     IsCopy(MemberId, String),
     /// Transfer leadership, if this member is the leader and another member can take over.
     TransferLeadership,
@@ -83,10 +85,10 @@ pub(crate) enum DriverRequest {
         stream: bool,
         /// The store index at which the watch starts, or `None` to start at the next event.
         since: Option<u64>,
-        /// Receives the started watch.
         response: oneshot::Sender<StartedWatch>,
     },
-    /// Remove a dropped watch, or send an event to the next batch of long-poll watches.
+    /// Do deferred work on v2 watches: unregister a closed watch, or continue delivering an event
+    /// to many long polls.
     WatchTask(WatchTask),
     /// Write a snapshot that replaces the applied log entries. The channel receives whether the
     /// snapshot was written.
@@ -103,22 +105,22 @@ pub(crate) enum DriverRequest {
 
 /// A v2 or v3 command that waits to be committed.
 pub(crate) struct Write {
-    /// The encoded command.
     pub(super) command: Bytes,
-    /// Receives the result once the command is applied here.
+    /// The channel that receives the result once this member has applied the command.
     pub(super) responder: Responder,
-    /// The permit that bounds the pending writes. It is held until the write has its response.
+    /// The semaphore permit that counts this write toward the limit on pending writes. It is held
+    /// until the response is sent.
     #[expect(dead_code, reason = "it is only held")]
     pub(super) permit: OwnedSemaphorePermit,
-    /// An optional channel that reports a timeout without abandoning the write. With this channel,
-    /// a timed-out write that may still be applied stays pending, and `responder` gets its result
-    /// later.
+    /// An optional channel that is notified if the write times out but may still be applied. The
+    /// write then stays pending, and `responder` gets its result later. Without this channel, a
+    /// write is abandoned when it times out.
     pub(super) overdue: Option<mpsc::Sender<Refused>>,
 }
 
 impl Write {
-    /// Creates a write that this member stops waiting for once it times out. To receive a late
-    /// result instead, set `overdue`.
+    /// Creates a write whose result is discarded if it arrives after the timeout. Set `overdue` to
+    /// keep waiting for a late result.
     pub(crate) fn new(command: Bytes, responder: Responder, permit: OwnedSemaphorePermit) -> Self {
         Self {
             command,
@@ -131,13 +133,14 @@ impl Write {
 
 /// Deferred work on live watches, queued behind the driver's other inputs.
 pub(crate) enum WatchTask {
-    /// Remove a watch that was dropped.
+    /// Unregister a watch whose receiver was dropped.
     Remove(WatcherId),
     /// Send an event to the next batch of waiting long-poll watches.
     Deliver(Delivery),
 }
 
-/// A function that queues a [`WatchTask`] for the core, or drops it if the driver has stopped.
+/// A callback that sends a [`WatchTask`] to the driver. The task is discarded if the driver has
+/// stopped.
 pub(crate) type WatchTasks = Arc<dyn Fn(WatchTask) + Send + Sync + RefUnwindSafe>;
 
 /// The result of a health check of the driver. Receiving it at all shows that the driver is running.
@@ -152,7 +155,6 @@ pub struct DriverHealth {
 pub struct WatcherId {
     /// The watch's serial number, which is never reused.
     pub(super) number: u64,
-    /// The watched key.
     pub(super) path: Path,
 }
 
@@ -162,7 +164,7 @@ pub struct Delivery {
     pub(super) watchers: std::vec::IntoIter<mpsc::Sender<WatchNotice>>,
 }
 
-/// A watch that was started: the events it found in the history, and where later ones come from.
+/// A newly started watch, with the matching past events and the source of later events.
 pub struct StartedWatch {
     /// The store index and Raft position at the moment the watch started.
     pub position: Position,
@@ -178,7 +180,8 @@ pub struct StartedWatch {
 
 /// The source of a watch's further events, once its events from the history have been sent.
 pub enum WatchRest {
-    /// No further events: a single-event watch has found its event, or the watch failed.
+    /// There are no further events: either a one-shot watch has received its event, or the watch
+    /// has failed.
     Done,
     /// The history has more events. To get them, start another watch with the given index as `since`.
     MoreHistory(u64),
@@ -189,7 +192,8 @@ pub enum WatchRest {
 /// A message from the driver to a live watch.
 pub(crate) enum WatchNotice {
     Event(Arc<Event>),
-    /// The access rules changed. Sent only to a watch whose queue is empty.
+    /// The access rules changed, so the watch must recheck its client's permissions. Sent only to
+    /// idle watches, because the others recheck with their next event.
     RulesChanged,
 }
 

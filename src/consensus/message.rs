@@ -32,7 +32,8 @@ pub enum Body {
     StoreHash {
         /// The index of the last log entry that was applied before hashing.
         index: u64,
-        /// The hash of the sender's store at `index`.
+        /// The value that the receiver compares with its own hash at `index`. A mismatch means that
+        /// the stores have diverged.
         hash: u64,
     },
 }
@@ -40,15 +41,16 @@ pub enum Body {
 /// A client's write, which a member forwards because only the leader can append to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forwarded {
-    /// The command's id, by which the store applies it only once, however often it is sent.
+    /// The command's unique id. The store uses it to apply a resent command only once.
     pub id: CommandId,
     /// The encoded command, without the timestamp that the leader adds.
     pub command: Bytes,
 }
 
-/// The kinds of messages of the Raft protocol that are sent to peers.
+/// The kinds of Raft messages that are sent to peers.
 ///
-/// A proposal is not among them: forwarded commands have their own frame.
+/// There is no kind for proposals, because followers forward commands to the leader in a separate
+/// message type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RaftKind {
     /// From the leader: entries for the log.
@@ -59,7 +61,8 @@ pub enum RaftKind {
     Vote,
     /// A voter's grant or refusal of a `Vote` request.
     VoteResponse,
-    /// From the leader: a snapshot. Its bytes are sent on a separate stream.
+    /// A snapshot that the leader sends to a lagging follower. The data travels on a separate
+    /// stream.
     Snapshot,
     /// The leader's periodic proof that it is alive.
     Heartbeat,
@@ -76,14 +79,15 @@ pub enum RaftKind {
     /// The leader's response to `ReadIndex`, with the commit index that a linearizable read must
     /// wait for.
     ReadIndexResponse,
-    /// From a would-be candidate: asks whether it would get the vote, before it increments its
-    /// term.
+    /// A request that asks whether the recipient would vote for the sender. It precedes an
+    /// election, and does not increment the sender's term.
     PreVote,
-    /// The response to [`RaftKind::PreVote`].
+    /// A voter's answer to [`RaftKind::PreVote`]. Unlike a real vote, it does not bind the voter.
     PreVoteResponse,
 }
 
-/// A message of the Raft protocol. A field that a kind does not use is zero, false or empty.
+/// A message of the Raft protocol. Fields that the message's `kind` does not use are zero, false or
+/// empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftMessage {
     /// The message type, which determines the fields in use.
@@ -92,7 +96,8 @@ pub struct RaftMessage {
     pub term: u64,
     /// The term of the entry at `index`.
     pub log_term: u64,
-    /// The index of a log entry; its meaning depends on the kind.
+    /// A log index whose meaning depends on `kind`. In an append, for example, it is the index of
+    /// the entry that precedes `entries`.
     pub index: u64,
     /// The log entries to append, starting at `index + 1`.
     pub entries: Vec<Entry>,
@@ -100,8 +105,10 @@ pub struct RaftMessage {
     pub commit: u64,
     /// The term of the entry at `commit`.
     pub commit_term: u64,
-    /// In a response: whether the request is rejected. In a heartbeat: whether the leader refuses
-    /// reads and writes, because it lacks a quorum while initial voters have not joined.
+    /// In a response: whether the request is rejected.
+    ///
+    /// In a heartbeat: whether the leader is refusing reads and writes because it reaches too few
+    /// voters. It needs a majority of all voters, counting initial voters that have not joined yet.
     pub reject: bool,
     /// In a rejected append: the highest index at which the follower's log may match the leader's.
     pub reject_hint: u64,

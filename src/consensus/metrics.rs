@@ -17,7 +17,7 @@ pub(super) const SLOW_WRITE: Duration = Duration::from_millis(100);
 /// Minimum interval between two rate-limited warnings of the same kind.
 const LINE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The time for which a check of the data directory waits for the file system.
+/// The timeout for the file system lookup that checks the data directory.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The measurements of one member since it started.
@@ -58,13 +58,14 @@ pub struct Metrics {
     pub(crate) leaderless_reads: Number,
     /// Heartbeats that were more than one interval late.
     pub(crate) late_heartbeats: Number,
-    /// The time of the last tick, if this member sent heartbeats as leader in that tick. Encoded by [`encode_time`].
+    /// The time of the last tick, used to detect late heartbeats. Set only while this member leads
+    /// and has followers. Encoded by [`encode_time`].
     led_at: Number,
     /// The time at which the oldest unsynced write was queued, if there is one. Encoded by
     /// `encode_time`.
     unsynced_since: Number,
-    /// The time since which the leader has lacked a quorum because too few of the cluster's initial
-    /// voters have joined. Encoded by [`encode_time`].
+    /// The time at which the leader began to refuse requests because too few of the cluster's
+    /// initial voters have joined and are reachable. Encoded by [`encode_time`].
     quorum_lost_since: Number,
     /// The probe that detects a moved or deleted WAL. It is set when the WAL thread starts.
     log: OnceLock<Arc<Presence>>,
@@ -73,16 +74,17 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Sets the probe with which [`Metrics::check_log`] detects a moved or deleted WAL.
+    /// Registers the WAL that [`Metrics::check_log`] checks for having been moved or deleted.
     pub(super) fn watch_log(&self, presence: Arc<Presence>) {
         self.log.get_or_init(|| presence);
     }
 
-    /// Checks that the data directory is still at its path. Blocks if the file system hangs.
+    /// Checks that the data directory has not been moved or deleted. Blocks if the file system
+    /// hangs.
     ///
     /// # Errors
     ///
-    /// [`Vanished`]: the directory is no longer there.
+    /// [`Vanished`]: the directory is no longer at its path.
     pub(crate) fn check_log(&self) -> Result<(), Vanished> {
         self.log.get().map_or(Ok(()), |log| log.check_directory())
     }
@@ -112,14 +114,18 @@ impl Metrics {
         self.unsynced_since.set(encode_time(since));
     }
 
-    /// Records whether the leader lacks a quorum at `now` because initial voters have not joined.
+    /// Records whether the leader is out of contact with a majority of all voters, counting the
+    /// initial voters that have not joined yet. Keeps the time at which this condition began.
     pub(super) fn set_quorum_lost(&self, is_lost: bool, now: Duration) {
         let since = is_lost.then(|| self.quorum_lost_since().unwrap_or(now));
         self.quorum_lost_since.set(encode_time(since));
     }
 
-    /// Returns the time since which the leader has lacked a quorum because some initial voters have
-    /// not joined. Returns `None` if it does not lack a quorum for that reason.
+    /// Returns the time since which the leader has reached too few voters to serve clients, or
+    /// `None` if it reaches enough.
+    ///
+    /// Tracked only while some of the cluster's initial voters have not joined. They count towards
+    /// the cluster's size here, so this majority can be larger than Raft's quorum.
     pub(crate) fn quorum_lost_since(&self) -> Option<Duration> {
         let nanos = self.quorum_lost_since.get().checked_sub(1);
         nanos.map(Duration::from_nanos)

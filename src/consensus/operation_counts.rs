@@ -18,8 +18,8 @@ const TIMED: [&str; 6] = [
 /// The sampling interval for put durations: only one in this many puts is timed.
 const PUTS_PER_MEASUREMENT: u8 = 16;
 
-/// A stopwatch for v3 operations. Puts are frequent and take similar times, so most reuse the last measured duration instead
-/// of reading the clock.
+/// A stopwatch for v3 operations. To save clock reads, it times only a sample of the puts, which
+/// are frequent and take similar times. The other puts reuse the last measured duration.
 #[derive(Debug, Default)]
 pub(super) struct ApplyTimer {
     puts_to_skip: u8,
@@ -60,7 +60,8 @@ pub(crate) struct OperationCounts {
     puts: Number,
     pub(super) deletes: Number,
     transactions: Number,
-    /// The apply durations of each operation in [`TIMED`], for failure and for success.
+    /// The time taken to apply each kind of operation in [`TIMED`]. The first histogram is for
+    /// failures, and the second for successes.
     durations: [[Histogram; 2]; TIMED.len()],
     /// The durations of failed and of successful Range calls.
     range_durations: [Histogram; 2],
@@ -109,7 +110,6 @@ impl OperationCounts {
         self.range_durations[usize::from(is_success)].add(took);
     }
 
-    /// Adds the operation counts and durations to the metrics in `sample`.
     pub(crate) fn sample(&self, sample: &mut Sample) {
         sample.set("etcd_mvcc_range_total", self.ranges.get());
         sample.set("etcd_mvcc_put_total", self.puts.get());

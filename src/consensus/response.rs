@@ -9,10 +9,11 @@ use crate::store::{self, Outcome};
 #[derive(Debug)]
 pub(crate) struct V2Written {
     pub(crate) result: Result<Outcome, store::Error>,
-    /// The store index and Raft position right after the write. A retried request gets the store index of the original.
+    /// The store index and Raft position right after the write. For a retried request, the store
+    /// index is that of the original write.
     pub(crate) position: Position,
-    /// Whether `result` is an error because the request is a retry and its original response is no
-    /// longer cached.
+    /// Whether the request was a retry of an applied write whose response is no longer cached. If
+    /// so, `result` is an error.
     pub(crate) is_duplicate: bool,
 }
 
@@ -43,10 +44,11 @@ impl Responder {
     }
 }
 
-/// The receiver of a v2 write's result.
+/// The destination for the result of a v2 write.
 pub(crate) enum V2Responder {
     Channel(oneshot::Sender<Result<V2Written, Refused>>),
-    /// A callback for a caller that converts the result. It runs on the driver, so it must not block.
+    /// A callback, which lets the caller convert the result to another type. It runs on the Raft
+    /// driver's thread, so it must not block.
     Callback(Box<dyn FnOnce(Result<V2Written, Refused>) + Send + Sync>),
 }
 

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::cluster::{ClusterId, MemberId};
 
-/// Ticks of the raft crate per heartbeat interval. Election timeouts are randomized in whole ticks, so fine ticks make split
-/// votes rare.
+/// The number of Raft ticks per heartbeat interval. The raft crate randomizes election timeouts in
+/// whole ticks, so shorter ticks give more distinct timeouts and fewer split votes.
 pub(super) const HEARTBEAT_TICKS: u32 = 50;
 
 /// Maximum bytes of entries in one append to a peer, unless a single entry is larger.
@@ -21,10 +21,11 @@ const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 /// Maximum bytes of entries applied under one acquisition of the store's lock, unless a single entry is larger.
 const APPLY_BYTES_MAX: u64 = 1 << 20;
 
-/// Time after which a pending read or write is refused, before [scaling](scale_timeout).
+/// The base timeout for a pending read or write. [`scale_timeout`] extends it on slow links.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Scales a timeout for slow links: multiplies `base` by the election timeout in seconds, but never shortens it.
+/// Scales a timeout for slow links. Multiplies `base` by the election timeout in seconds, but never
+/// returns less than `base`.
 pub(crate) fn scale_timeout(base: Duration, election_timeout: Duration) -> Duration {
     base.max(election_timeout.mul_f64(base.as_secs_f64()))
 }
@@ -38,8 +39,8 @@ pub struct Settings {
     pub member: MemberId,
     /// The number of times that the data directory was opened, which makes command ids unique across restarts.
     pub boot: u32,
-    /// A random offset below 2^39 for this run's command and read ids. It keeps ids unique even if an older copy of the data
-    /// directory repeats a `boot` number.
+    /// A random start value below 2^39 for the IDs of this process's commands and reads. It keeps
+    /// IDs unique even if `boot` repeats, as after an old copy of the data directory is restored.
     pub first_number: u64,
     /// The time between two heartbeats of the leader, and between two calls of
     /// [`Core::tick`](super::core::Core::tick).
@@ -52,11 +53,12 @@ pub struct Settings {
     /// The number of entries between snapshots, or `None` to disable periodic snapshots. A snapshot is postponed until the
     /// log is at least as large as the previous snapshot.
     pub snapshot_every: Option<u64>,
-    /// Number of entries to keep although a snapshot covers them, so that a briefly disconnected follower can catch up
-    /// without a snapshot transfer. Fewer are kept if they are large.
+    /// The number of log entries to keep from before a snapshot. They let a briefly disconnected
+    /// follower catch up without a snapshot transfer. Fewer entries are kept if they are large.
     pub trailing_entries: u64,
-    /// Interval at which the leader writes the cluster time to the log while a TTL is running. Restarting all members loses
-    /// at most this much elapsed time, which extends the TTLs accordingly.
+    /// Interval at which the leader writes the cluster time to the log while any TTL is running. If
+    /// all members restart, the clock resumes from the last written time, so TTLs gain up to one
+    /// interval.
     pub clock_written_every: Duration,
     /// The interval, in log entries, at which members compare the hashes of their stores.
     pub hash_every: u64,
@@ -97,7 +99,8 @@ impl Settings {
         self
     }
 
-    /// Returns the first sequence number for commands and reads after this start of the member.
+    /// Returns the first sequence number that this process uses for commands and reads. It includes
+    /// the boot count, so that numbers are not reused after a restart.
     pub(super) fn first_id(&self) -> u64 {
         (u64::from(self.boot) << 40) + self.first_number
     }
@@ -137,8 +140,9 @@ impl Settings {
             max_committed_size_per_ready: APPLY_BYTES_MAX,
             check_quorum: true,
             pre_vote: true,
-            // Disable the crate's batching: it may add entries to a queued message that does not directly precede them, and a
-            // follower then acknowledges entries that it never received. The core batches proposals itself.
+            // Disable the raft crate's batching, because it can put non-consecutive entries in one
+            // message. A follower would then acknowledge entries that it never received. `Core`
+            // batches proposals instead.
             batch_append: false,
             // Avoid `LeaseBased`, because a paused process would resume serving reads under an expired lease.
             read_only_option: raft::ReadOnlyOption::Safe,

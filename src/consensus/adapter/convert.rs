@@ -1,8 +1,8 @@
 //! Conversions between this crate's types and those of the raft crate.
 //!
-//! Bytes from peers must never reach the raft crate's decoder. A membership entry therefore has an
-//! empty `data` field, which the raft crate would decode, and carries the change in `context`, in
-//! our own encoding.
+//! Bytes from peers must never reach the raft crate's decoder. The crate decodes the `data` field
+//! of membership entries, so that field is left empty. The membership change goes in the `context`
+//! field instead, in oxetcd's own encoding.
 
 use raft::eraftpb;
 use raft::prelude::{ConfState, MessageType};
@@ -12,8 +12,8 @@ use crate::wal::{Configuration, Entry, EntryKind, HardState, SnapshotMeta};
 
 /// Converts an entry of the raft crate to the form that is sent to peers and written to disk.
 ///
-/// The payload of a membership entry is taken from `context`, which holds our encoding. Its `data` is dropped, because the
-/// raft crate needs that field only while the entry is proposed.
+/// For a membership entry, keeps only `entry.context`, which holds oxetcd's own encoding of the
+/// change. The raft crate needs `entry.data` only when the entry is proposed.
 pub(crate) fn from_raft_entry(entry: &eraftpb::Entry) -> Entry {
     let (kind, data) = match entry.get_entry_type() {
         eraftpb::EntryType::EntryNormal => (EntryKind::Command, entry.data.clone()),

@@ -60,8 +60,8 @@ pub(crate) fn check(message: &RaftMessage, log_state: LocalLogState) -> Result<(
     }
 
     match message.kind {
-        // Report a conflict only if the sender's term is not outdated, because Raft ignores appends
-        // from earlier terms anyway.
+        // Reject an append that would overwrite committed entries. Skip this check for an append
+        // from an earlier term, which Raft ignores anyway.
         RaftKind::Append
             if message.term >= log_state.term && replaces_committed(message, log_state) =>
         {
@@ -113,7 +113,8 @@ fn replaces_committed(message: &RaftMessage, log_state: LocalLogState) -> bool {
     sent.is_some_and(|sent| sent != term)
 }
 
-/// Returns whether the raft crate can restore `configuration`: it must have voters, and each member must have one role.
+/// Returns whether the raft crate would accept `configuration` from a snapshot. For example, there
+/// must be a voter, and no member may be both a voter and a learner.
 fn is_valid(configuration: &Configuration) -> bool {
     let Configuration {
         voters,

@@ -27,7 +27,7 @@ pub(crate) struct RaftLog {
     /// The latest snapshot that is synced to this member's disk. It is sent to followers that are
     /// too far behind.
     snapshot: SnapshotMeta,
-    /// The state the raft crate starts from.
+    /// The hard state and membership with which the raft crate is initialized.
     initial: RaftState,
     bytes: u64,
     /// Number of entries to keep although a snapshot covers them, so that a briefly disconnected follower can catch up
@@ -93,7 +93,8 @@ impl RaftLog {
         self.snapshot = snapshot;
     }
 
-    /// Drops the entries that the durable `snapshot` covers. The most recent of them are kept for lagging followers.
+    /// Drops the entries that the durable `snapshot` covers, except for a tail of recent entries
+    /// that lagging followers may need.
     pub(crate) fn compact(&mut self, snapshot: SnapshotMeta) {
         let covered = snapshot.index;
         self.snapshot = snapshot;
@@ -237,7 +238,8 @@ impl Storage for RaftLog {
     }
 }
 
-/// Returns the size of an entry as counted towards limits: its payload and a constant overhead.
+/// Returns an entry's size for the purpose of size limits: its payload plus a fixed overhead, in
+/// bytes.
 fn size(entry: &Entry) -> u64 {
     (entry.data.len() + entry.context.len() + 32) as u64
 }

@@ -12,7 +12,8 @@ use crate::store::{Alarm, AlarmChange, Command, codec};
 /// Time to wait for a proposed alarm change to be applied before proposing it again.
 const CHANGE_WAIT: Duration = Duration::from_secs(2);
 
-/// Minimum interval between leadership transfers caused by a full disk. Each attempt blocks all writes, including deletes.
+/// Minimum interval between leadership transfers caused by a full disk. They are limited because a
+/// transfer blocks all writes, including the deletes that would free space.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay between a store hash mismatch and the CORRUPT alarm. It gives all members time to
@@ -27,11 +28,12 @@ pub(super) struct OwnAlarms {
     /// Whether the `CORRUPT` alarm was active at the last check.
     was_corrupt: bool,
     difference: Difference,
-    /// The time of the last leadership transfer because the disk is full.
+    /// The time at which this member last tried to transfer leadership because its disk was full.
     transferred: Option<Duration>,
 }
 
-/// A proposed batch of alarm changes, with its term and time. Each change is an alarm and whether to activate it.
+/// A batch of alarm changes that this member has proposed. In `changes`, `true` raises the alarm
+/// and `false` clears it.
 struct Sent {
     term: u64,
     at: Duration,
@@ -47,8 +49,11 @@ struct Difference {
 }
 
 impl Difference {
-    /// Records whether the store differs from another member's, and returns whether the CORRUPT alarm should be active.
-    /// After a restart, an active alarm stays active, because no hashes have been compared yet.
+    /// Records whether this member's store differs from another member's. Returns whether the
+    /// CORRUPT alarm should be active.
+    ///
+    /// The alarm is cleared only after this process has seen a difference disappear. A restart
+    /// alone does not clear it, although `differs` is false until hashes are compared again.
     fn note(&mut self, differs: bool, is_active: bool, now: Duration) -> bool {
         if !differs {
             self.is_over |= self.since.take().is_some();
@@ -163,8 +168,8 @@ impl Core {
             full.map(|(member, _)| member.get()).collect()
         });
 
-        // Record the time, which delays the next attempt, only if a transfer is under way. If no
-        // voter can take over, the next tick then tries again.
+        // Start the retry delay only if a transfer has begun. If no voter can take over, try again
+        // on the next tick.
         if self.transfer_leadership_if(|id, _| !full.contains(&id)) {
             self.alarms.transferred = Some(now);
         }

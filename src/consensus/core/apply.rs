@@ -22,7 +22,8 @@ use crate::store::mvcc::{Operation, Reply, WatchIndex};
 use crate::store::{Code, Command, Event, Interest, LogEntry, Stamped, Store, codec};
 use crate::wal::{Configuration, SnapshotMeta};
 
-/// The only writer of the applied state. It applies committed entries to the store.
+/// The component that applies committed entries to the store. Nothing else writes to
+/// `AppliedState`.
 pub(crate) struct Applier {
     applied: Arc<RwLock<AppliedState>>,
     subscriptions: Subscriptions,
@@ -33,14 +34,14 @@ pub(crate) struct Applier {
     hash_every: u64,
     events: Vec<Arc<Event>>,
     responses: Vec<Response>,
-    /// The commit index at startup. Changes up to it are replayed without writing their audit log lines again.
+    /// The commit index at startup. Entries up to this index are replays, so they are not written
+    /// to the audit log again.
     replayed_index: u64,
     logger: ChangeLogger,
     metrics: Arc<Metrics>,
     timer: ApplyTimer,
 }
 
-/// The outcome of applying a batch of entries.
 #[derive(Default)]
 pub(crate) struct ApplyOutcome {
     /// Bytes of the entries' payloads.
@@ -53,7 +54,7 @@ pub(crate) struct ApplyOutcome {
 }
 
 impl Applier {
-    /// Creates an applier for `applied`, whose store is as of entry `applied_index`.
+    /// Creates an applier. The store in `applied` must reflect the log up to `applied_index`.
     pub(crate) fn new(
         applied: Arc<RwLock<AppliedState>>,
         subscriptions: Subscriptions,
@@ -194,7 +195,6 @@ impl Applier {
             .subscribe(&applied.store, applied.position(), interest, stream, since)
     }
 
-    /// Unregisters a v2 watch.
     pub(crate) fn unwatch(&mut self, id: &WatcherId) {
         self.subscriptions.remove(id);
     }
@@ -222,7 +222,6 @@ impl Applier {
         self.with_store(|store| store.members().find(|member| member.id == id).cloned())
     }
 
-    /// Calls `read` with the store, under the read lock.
     pub(crate) fn with_store<T>(&self, read: impl FnOnce(&Store) -> T) -> T {
         read(&self.read().store)
     }
@@ -254,7 +253,8 @@ impl Applier {
                     self.configuration =
                         crate::consensus::adapter::convert::from_raft_configuration(&configuration);
                 }
-                // Log and continue: the result depends only on the configuration, so every member refuses the same step.
+                // Log the error and continue. Members cannot diverge here, because all have the
+                // same Raft configuration and refuse the same step.
                 Err(error) => {
                     error!(index = entry.index, %error, "membership change refused by raft")
                 }
@@ -365,7 +365,8 @@ impl Applier {
             position,
             is_duplicate,
         });
-        // Report an unknown outcome if there is no result: the store skipped the command as already applied.
+        // There is no result if the store skipped the command as a duplicate. Report the outcome as
+        // unknown in that case.
         let written = written.ok_or(Refused::Unanswered);
         self.responses.push(Response::V2(sender, written));
     }
@@ -376,9 +377,9 @@ impl Applier {
             return;
         }
 
-        // Send responses before events, because delivering an event to thousands of watchers would
-        // delay them. A client cannot start a watch between the two steps, because this same thread
-        // registers watches.
+        // Send responses first, so that they do not wait behind an event for thousands of watchers.
+        // This thread also registers watches, so no watch can start between a response and its
+        // event.
         batch_wakeups(Waiter::Request, || {
             self.responses.drain(..).for_each(Response::send);
         });

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use crate::store::ClusterTime;
 
-/// Limits how fast a clock is set back to match the leader's: 1,000 allows 1 ms per elapsed second.
-/// That is well above the drift between two hardware clocks.
+/// The divisor that limits how fast a follower's clock is set back to match the leader's. A value
+/// of 1,000 allows 1 ms per elapsed second, which is well above the drift between two hardware
+/// clocks.
 const SETBACK_DIVISOR: u32 = 1_000;
 
 /// This member's estimate of the cluster clock: a past reading, plus the local monotonic time that
@@ -46,12 +47,12 @@ impl Clock {
 
     /// Adjusts this clock to `reading`, a timestamp sent by the leader of `term`.
     ///
-    /// In a new term, the reading is adopted even if it is behind, as can happen after a restart.
-    /// The new leader computes deadlines from its own clock. If this member stayed ahead and later
-    /// became leader, it would expire keys early.
+    /// In a new term, adopts `reading` even if that sets the clock back. Key deadlines follow the
+    /// leader's clock, so a member whose clock stayed ahead would expire keys early once it became
+    /// leader.
     ///
-    /// Within a term, a reading that is behind usually comes from a delayed message, so the clock
-    /// is set back only enough to correct drift.
+    /// Within a term, sets the clock back only enough to correct drift, because an old timestamp
+    /// usually means a delayed message.
     pub fn follow(&mut self, term: u64, reading: ClusterTime, now: Duration) {
         if term < self.term {
             return;

@@ -27,7 +27,8 @@ pub(super) struct CommitNotifier {
 struct SentCommit {
     /// The highest commit index sent to the follower.
     committed: u64,
-    /// The highest log index that a client of the follower waits for.
+    /// The highest log index that the follower must apply before it can respond to its waiting
+    /// clients.
     awaited: u64,
 }
 

@@ -24,12 +24,13 @@ pub(super) struct DiskWatch {
     commit_written: u64,
     /// The sequence number of the last WAL write, and the time at which it was queued.
     last_write: (u64, Duration),
-    /// Whether the commit index needs a separate WAL write, because there are no new entries to
-    /// write it with.
+    /// Whether the commit index must be written to the WAL on its own. It is normally written along
+    /// with new entries.
     is_commit_due: bool,
     /// Whether the kernel reports that I/O requests to the disk do not complete.
     is_stuck: bool,
-    /// The bytes still available for entries while the disk counts as full; `None` otherwise.
+    /// The preallocated WAL space that is left after the disk has filled up, in bytes. `None` if
+    /// the disk is not full.
     space: Option<u64>,
     /// The sequence number and size in bytes of each unsynced WAL write. The limits on the WAL queue also bound this list.
     unsynced: VecDeque<(u64, u64)>,
@@ -50,7 +51,8 @@ impl Core {
     /// apply entries.
     pub(super) fn watch_disk(&mut self, now: Duration) {
         let oldest = self.pending_readies.oldest_write();
-        // Count in ticks, so that a pause of the process is not mistaken for disk latency.
+        // Measure the wait in ticks instead of elapsed time. No ticks run while the process is
+        // paused, so a pause is not mistaken for a slow disk.
         self.disk.waiting = oldest.map(|number| match self.disk.waiting {
             Some((before, ticks)) if before == number => (number, ticks.saturating_add(1)),
             _ => (number, 0),
@@ -72,8 +74,9 @@ impl Core {
         }
 
         if is_stalled && self.leads() {
-            // Transfer to a voter that has synced more of the log than this leader, which shows
-            // that the voter's disk is faster. If the log is idle, accept any voter.
+            // This leader's disk has stalled, so transfer leadership to a voter that has synced
+            // more of the log. If this leader has no unsynced entries, no voter can be ahead, so
+            // accept any voter.
             let log = &self.raft.raft.raft_log;
             let is_idle = self.disk.is_stuck && log.persisted == log.last_index();
             let beyond = if is_idle { 0 } else { log.persisted };
@@ -103,8 +106,8 @@ impl Core {
         self.applier.publish(self.raft_status);
     }
 
-    /// Records whether the kernel reports stuck I/O on the disk. An idle member writes nothing, and would not notice
-    /// otherwise.
+    /// Records whether the kernel reports stuck I/O on the disk. This is how an idle member learns
+    /// of a stalled disk, because it has no writes that could stall.
     pub fn disk_stuck(&mut self, is_stuck: bool) {
         self.disk.is_stuck = is_stuck;
     }
@@ -151,14 +154,17 @@ impl Core {
         self.disk.is_commit_due = false;
     }
 
-    /// Returns whether the commit index or a pending compaction is due to be written to the WAL by
-    /// [`Core::write_commit`].
+    /// Returns whether [`Core::write_commit`] should now record the commit index or a finished
+    /// snapshot in the WAL.
     pub(super) fn is_commit_due(&self) -> bool {
         self.disk.is_commit_due || self.is_disk_full() && self.snapshots.has_note()
     }
 
-    /// Returns a WAL write that records the commit index and any pending compaction. Returns `None`
-    /// until the log is idle, unless the disk is full and a compaction is pending.
+    /// Returns a WAL write that records the commit index, and any new snapshot that allows the log
+    /// to be compacted.
+    ///
+    /// The write is due when the log is idle, or at once if compacting would free space on a full
+    /// disk. Returns `None` if it is not due.
     pub(super) fn write_commit(&mut self, now: Duration) -> Option<WalWrite> {
         if !self.is_commit_due() {
             return None;

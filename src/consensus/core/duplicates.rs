@@ -13,7 +13,8 @@ use crate::consensus::response::Refused;
 use crate::store::{CommandId, codec};
 
 impl Core {
-    /// Removes those of a follower's forwarded `commands` that this leader has already queued, appended or applied.
+    /// Removes duplicates from the `commands` that a follower has forwarded. A command is a
+    /// duplicate if this leader has already queued, appended or applied it.
     pub(super) fn drop_duplicates(&mut self, from: MemberId, commands: &mut Vec<Forwarded>) {
         let sequences = || commands.iter().map(|command| command.id.sequence);
         let known = self.last_forwarded.get(&from).copied();
@@ -28,9 +29,10 @@ impl Core {
             let unapplied = self.find_unapplied(from);
             last = last.max(unapplied.last().copied());
             self.applier.with_store(|store| {
-                // Below cluster version 4, keep duplicates of applied commands. A follower on an
-                // older release responds to its client only when it sees the command in the log. If
-                // it received a snapshot in place of the first entry, it needs the duplicate.
+                // Drop a retry of an applied command only from cluster version 4 on. Below that
+                // version, the sender may run an older release, which responds to its client only
+                // when it sees the command in the log. That sender needs the duplicate entry if it
+                // received a snapshot instead of the original entry.
                 let is_applied =
                     |id| store.version() >= ClusterVersion::V4 && store.has_applied(id);
                 commands.retain(|command| {
@@ -42,8 +44,8 @@ impl Core {
         self.last_forwarded.extend(last.map(|last| (from, last)));
     }
 
-    /// Fails and removes the `retries` that are already applied. Such writes reached this member
-    /// inside a snapshot, so their results are unknown here.
+    /// Removes the writes that are already applied from `retries`, and fails their requests. This
+    /// member received these writes inside a snapshot, so it has no results to return.
     pub(super) fn refuse_skipped(&mut self, retries: &mut Vec<Forwarded>) {
         self.applier.with_store(|store| {
             for skipped in retries.extract_if(.., |retry| store.has_applied(retry.id)) {

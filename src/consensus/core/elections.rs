@@ -1,7 +1,7 @@
 //! Election timing: converts elapsed time to ticks of the raft crate, and avoids split votes.
 //!
-//! Ticks are much shorter than a heartbeat interval, but run in batches when the member wakes up anyway, so they cause no
-//! extra wakeups.
+//! A tick is much shorter than the heartbeat interval, but the member does not wake up for each
+//! tick. It runs all elapsed ticks at its next wakeup.
 
 use std::time::Duration;
 
@@ -22,7 +22,8 @@ impl Core {
         }
     }
 
-    /// Ticks the raft crate: by one heartbeat interval at a leader, and by the elapsed time at any other member.
+    /// Advances the raft crate's logical clock. A leader advances it by one heartbeat interval, and
+    /// any other member by the elapsed time.
     pub(super) fn tick_raft(&mut self, now: Duration) {
         if !self.leads() {
             return self.pass_time(now);
@@ -41,11 +42,12 @@ impl Core {
     /// the election timeout has expired.
     pub fn pass_time(&mut self, now: Duration) {
         let tick = self.settings.raft_tick();
-        // Cap the elapsed time, so that a paused process reads the leader's queued messages before it campaigns.
+        // Run at most 1.5 heartbeat intervals of overdue ticks. A process that was paused would
+        // otherwise start an election before reading the leader's queued messages.
         let earliest = now.saturating_sub(self.settings.heartbeat * 3 / 2);
         self.ticked_until = self.ticked_until.max(earliest);
 
-        // Check once before the loop, because the result depends on messages and the disk, which ticks do not affect.
+        // Check this once, outside the loop, because ticks cannot change the result.
         let may_campaign = self.may_campaign();
         while !self.leads() && self.ticked_until + tick <= now {
             self.ticked_until += tick;
@@ -55,7 +57,8 @@ impl Core {
                 self.tick_without_campaign()
             };
             if has_campaigned && self.raft.raft.state == StateRole::PreCandidate {
-                // Draw a new timeout. The raft crate keeps the old one, so two simultaneous candidates would collide again.
+                // Pick a new random election timeout. The raft crate would reuse the old timeout,
+                // so two members that campaigned at the same time would do so again.
                 self.raft.raft.reset_randomized_election_timeout();
             }
         }
@@ -82,15 +85,18 @@ impl Core {
             RaftKind::Append | RaftKind::Heartbeat | RaftKind::Snapshot
         );
         if is_from_leader {
-            // Skip the pending ticks, because the message restarts the election timeout.
+            // Discard the Raft ticks that are due, because a message from the leader restarts the
+            // election timeout anyway.
             self.ticked_until = now;
         } else {
             self.pass_time(now);
         }
     }
 
-    /// Returns whether to pass a vote request to the raft crate. If two pre-candidates have equal logs, the one with the
-    /// lower id yields, which avoids a split vote.
+    /// Returns whether to pass a vote request to the raft crate.
+    ///
+    /// To avoid a split vote, this also breaks ties. If this member and the sender both request
+    /// pre-votes with equal logs, the member with the lower id abandons its campaign.
     pub(super) fn may_see_vote_request(&mut self, from: MemberId, message: &RaftMessage) -> bool {
         let local_last = self.last_entry();
         let raft = &mut self.raft.raft;
@@ -103,12 +109,14 @@ impl Core {
             return true;
         }
 
-        // If both logs are equal, ignore the other candidate's request, but only for half an
-        // election timeout. That candidate can then still win if this member's campaign stalls.
+        // In a tie, this member has the higher id, so it ignores the other candidate's request. It
+        // stops doing so after half an election timeout, so that the other candidate can win if
+        // this member's campaign stalls.
         !is_tie || raft.election_elapsed > self.settings.election_ticks / 2
     }
 
-    /// Returns the next deadline between ticks: for a campaign, a batch of entries, a read-index query or a commit notification.
+    /// Returns the next time at which the core has work apart from its regular tick. That work is
+    /// an election, a delayed batch of entries, a read-index query or a commit notification.
     pub fn due_at(&self) -> Option<Duration> {
         let due = [
             self.campaigns_at(),

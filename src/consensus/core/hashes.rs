@@ -53,7 +53,8 @@ impl Hashes {
         self.agreement
     }
 
-    /// Records another member's store hash, and returns whether this member's store now agrees with the majority.
+    /// Records another member's store hash, and returns how this member's store now compares with
+    /// the other members' stores.
     pub(crate) fn add_other(
         &mut self,
         member: MemberId,

@@ -1,5 +1,7 @@
-//! Automatic compaction of old v3 versions when no retention is configured. The leader proposes ordinary log entries, so all
-//! members compact alike, whatever their settings.
+//! Compacts the v3 history automatically if no retention is configured.
+//!
+//! The leader proposes each compaction through the Raft log, so all members compact at the same
+//! revision, regardless of their own settings.
 
 use std::time::Duration;
 
@@ -9,18 +11,20 @@ use super::Core;
 use crate::store::mvcc::{Keyspace, Revision};
 use crate::store::{ClusterTime, Store};
 
-/// The divisor for the smallest history that is compacted to free space: `min(quota /
-/// QUOTA_SHARE_MIN, LAG_BYTES / 2)` bytes. Without this minimum, a nearly full store would be
-/// compacted after every write.
+/// The divisor of the quota that gives the minimum size of history worth compacting. That minimum
+/// is capped at `LAG_BYTES / 2`. Without a minimum, a nearly full store would be compacted after
+/// every write.
 const QUOTA_SHARE_MIN: u64 = 64;
 
-/// Bytes of old key versions that do not count towards the quota alarm. This leaves room for the
-/// writes that arrive while a compaction is pending. The allowance is limited, because a leader
-/// with different settings may never compact.
+/// The maximum bytes of old key versions that are exempt from the quota. The exemption leaves room
+/// for the writes that arrive while a compaction is pending.
+///
+/// It has a limit because the compaction may never happen: only the leader proposes one, and its
+/// settings may differ from this member's.
 const LAG_BYTES: usize = 64 << 20;
 
-/// The total size of old key versions above which the leader proposes a compaction at once, instead
-/// of at the next heartbeat.
+/// The size of the v3 history above which compaction is urgent, if the store is also near its
+/// quota. The leader then compacts at once, instead of at the next heartbeat.
 const URGENT_BYTES: usize = LAG_BYTES / 4;
 
 impl Core {
@@ -53,8 +57,9 @@ impl Core {
         })
     }
 
-    /// Proposes v3 maintenance ahead of the next tick, if compacted versions remain to be freed or
-    /// the store is nearing its quota.
+    /// Proposes a log entry that compacts or frees old v3 versions, without waiting for the next
+    /// tick. Does so only if compacted versions are still in memory, or the store is nearing its
+    /// quota.
     pub(super) fn hasten_maintenance(&mut self, now: Duration) {
         if !self.leads() || self.maintenance_proposed.is_some() {
             return;
@@ -74,9 +79,11 @@ impl Core {
         }
     }
 
-    /// Returns how many `Maintain` entries to propose. Each entry frees a limited number of
-    /// compacted key versions. To keep up with any write rate, the entries together can free twice
-    /// as many versions as were written since the previous proposal.
+    /// Returns how many `Maintain` log entries to propose. Each entry frees one batch of compacted
+    /// key versions.
+    ///
+    /// If there is a backlog, returns enough entries to free twice as many versions as were written
+    /// since the last call. Freeing thus outpaces any write rate.
     pub(super) fn count_steps(&mut self) -> usize {
         let (behind, revision) = self.applier.with_store(|store| {
             let keyspace = store.keyspace();
@@ -100,7 +107,8 @@ impl Core {
     }
 }
 
-/// Returns whether old versions use more than half of the quota that remains after subtracting the live data.
+/// Returns whether old versions take up more than half of the quota that live data leaves free.
+/// Returns false if they are too small to be worth compacting.
 fn is_near_quota(store: &Store, quota: u64) -> bool {
     let past = store.keyspace().past_bytes() as u64;
     let free = quota.saturating_sub(store.size().bytes as u64 - past);

@@ -1,12 +1,11 @@
 //! Detects and recovers log entries that this member acknowledged and then lost, because its disk
 //! was damaged or replaced by an older copy.
 //!
-//! A member cannot tell by itself that its log was truncated. It finds out when a heartbeat or vote
-//! message carries a commit index beyond the end of its log. The member then does not campaign, and
-//! does not vote for a candidate that also lacks entries. A leader with an incomplete log would
-//! lose acknowledged writes.
+//! The member notices the loss when a heartbeat or vote message carries a commit index beyond the
+//! end of its log. The current leader then resends the missing entries.
 //!
-//! The current leader resends the missing entries.
+//! Until they arrive, the member neither campaigns nor votes for a candidate that also lacks
+//! entries, because a leader with an incomplete log would lose acknowledged writes.
 
 use std::time::Duration;
 
@@ -22,9 +21,10 @@ use crate::consensus::message::{Body, Message, RaftKind, RaftMessage};
 /// whether it had acknowledged that record.
 const ABSTENTION_TIMEOUTS: u32 = 3;
 
-/// Time without a leader before missing entries are first logged.
+/// How long this member must be without a leader before it reports that its Raft log lacks
+/// committed entries.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
-/// Interval at which missing entries are logged again.
+/// The interval between repeated warnings that this member's log lacks committed entries.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
 /// What peers have reported as committed, used to detect entries missing from the local log.
@@ -35,15 +35,17 @@ pub(super) struct KnownEntries {
     committed: (u64, u64),
     /// The time until which this member does not vote.
     abstains_until: Duration,
-    /// The time at which to next log that entries are missing. They are logged only while there is
-    /// no leader.
+    /// The time of the next error message about missing Raft entries. The message is printed only
+    /// while there is no leader.
     report_at: Option<Duration>,
 }
 
 impl Core {
-    /// Delays this member's first vote after a torn record was found at the end of its WAL. The
-    /// member may have acknowledged that record, so its peers need time to report what was
-    /// committed. A sole voter does not wait.
+    /// Delays this member's first vote, unless it is the only voter. Called when the WAL ends in a
+    /// torn record.
+    ///
+    /// The torn record may have held committed entries. The delay lets peers report their commit
+    /// index, so that this member detects the loss before it votes.
     pub(super) fn abstain_for_now(&mut self, now: Duration) {
         if self.applier.configuration().voters.len() > 1 {
             let wait = self.settings.election_timeout() * ABSTENTION_TIMEOUTS;
@@ -51,16 +53,18 @@ impl Core {
         }
     }
 
-    /// Returns whether the log has all entries known to be committed. Returns false during the wait
-    /// after a torn WAL record, in which peers may still reveal lost entries.
+    /// Returns whether the log has all entries known to be committed.
+    ///
+    /// After startup with a torn WAL record, returns false for a while, to give peers time to
+    /// report which entries were committed.
     pub(super) fn is_log_whole(&self) -> bool {
         self.last_entry() >= self.known_entries.committed && !self.abstains()
     }
 
     /// Logs an error periodically while there is no leader and this member lacks committed entries.
     ///
-    /// The member keeps waiting, because only an operator may give up acknowledged writes. The
-    /// operator does so by restarting the member, which then forgets that entries are missing.
+    /// The member does not recover by itself, because that would lose acknowledged writes. An
+    /// operator can accept the loss by restarting the member.
     pub(super) fn report_missing_entries(&mut self, now: Duration) {
         let (term, index) = self.known_entries.committed;
         if self.leader().is_some() || self.last_entry() >= (term, index) {
@@ -190,7 +194,8 @@ impl Core {
                 );
                 progress.become_probe();
                 progress.matched = 0;
-                // Probe from the rejected index, so that the raft crate does not discard the rejection as stale.
+                // Set `next_idx` to just after the rejected index. With any other value, the raft
+                // crate would ignore this rejection as stale.
                 progress.next_idx = response.index + 1;
                 true
             }

@@ -16,42 +16,44 @@ use crate::consensus::change::{self, ClusterChange};
 use crate::consensus::pending::member_changes::{self, ChangeResponder, Next, not_leader};
 use crate::store::{Store, codec};
 
-/// The interval at which the leader checks for members that have been silent for too long or exceed
-/// `activeSize`. Each check removes at most one member.
+/// The interval at which the leader looks for a member to remove. It removes a member that has been
+/// silent for too long, or when the cluster is larger than `activeSize`. Each check removes at most
+/// one member.
 const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Number of election timeouts for which a leader tries to transfer leadership when its own removal is requested.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
-/// The number of election timeouts for which this member must be leaderless before it believes that
-/// it is a duplicate. A peer reports a duplicate when this member runs on a copy of another running
-/// member's data directory.
+/// The number of election timeouts that this member must spend without a leader before it accepts a
+/// peer's claim that it is a clone. A clone runs on a copy of another running member's data
+/// directory.
 const COPY_TIMEOUTS: u32 = 5;
 
-/// The times from which this member judges whether the other members are alive.
+/// The timestamps that this member uses to decide whether the other members are alive.
 pub(super) struct PeerActivity {
-    /// When each other member was last heard from.
     last_heard: BTreeMap<MemberId, Duration>,
-    /// The time at which this member became leader, or at which its process last resumed from a pause if that is later.
+    /// The time at which this member became leader. It is reset when the process resumes after
+    /// being suspended.
     leads_since: Duration,
     /// The time of the last timer tick. A long gap between ticks shows that this process was
     /// paused.
     last_tick: Duration,
-    /// The time of the last check for a member to remove.
     last_removal_check: Duration,
     /// The peer URL that each member announced when it last connected. It overrides the URL in the
-    /// store, for two reasons:
+    /// store, which can be wrong in two cases:
     ///
-    /// - Storing a new URL needs a leader, and electing one may need the moved member's vote.
-    /// - After an operator changes a URL, the member keeps its old address until it restarts.
+    /// - The member has moved. Its new URL cannot be stored without a leader, and the election may
+    ///   need its vote.
+    /// - An operator has changed the URL, but the member listens at its old address until it
+    ///   restarts.
     announced_urls: BTreeMap<MemberId, String>,
     /// The time at which this leader first saw each learner. Until a learner sends a message, its
     /// silence is measured from this time.
     learners_since: BTreeMap<MemberId, Duration>,
     /// The members that the leader has not heard from recently.
     silent: BTreeSet<MemberId>,
-    /// The time of this leader's first attempt to transfer leadership before its own removal from
-    /// the cluster.
+    /// The time at which this leader, which is about to be removed from the cluster, first tried to
+    /// transfer leadership.
     transfers_since: Option<Duration>,
 }
 
@@ -69,7 +71,6 @@ impl PeerActivity {
         }
     }
 
-    /// Records that member `from` was last heard from at `now`.
     pub(super) fn record_message(&mut self, from: MemberId, now: Duration) {
         self.last_heard.insert(from, now);
     }
@@ -89,8 +90,8 @@ impl PeerActivity {
         }
     }
 
-    /// Returns when member `id` was last heard from. For a learner that has sent nothing yet,
-    /// returns when this leader first saw the learner, because it may still be starting.
+    /// Returns when member `id` last sent a message. A new learner may still be starting, so until
+    /// its first message, returns when this leader first saw it in the member list.
     fn last_contact(&self, id: MemberId) -> Option<Duration> {
         let heard = self.last_heard.get(&id);
         heard.or_else(|| self.learners_since.get(&id)).copied()
@@ -105,8 +106,8 @@ impl PeerActivity {
         self.transfers_since = None;
     }
 
-    /// Records a tick. If this process was paused for longer than `gap_max`, the other members are
-    /// not considered silent during the pause.
+    /// Records the time of a tick. A gap longer than `gap_max` means that this process was paused.
+    /// The peers' silence timers then restart, so that the pause does not make the peers look dead.
     fn tick(&mut self, now: Duration, gap_max: Duration) {
         if now.saturating_sub(self.last_tick) > gap_max {
             self.leads_since = now;
@@ -187,9 +188,9 @@ impl Core {
         let due: Vec<MemberId> = learners.filter(is_due).collect();
 
         let voters = self.applier.configuration().voters.len();
-        // While the cluster is forming, promote no learner until a majority of the initial members
-        // can be voters. With fewer voters, one failure could leave the cluster without a leader,
-        // and so unable to admit the remaining members.
+        // While the cluster is forming, delay promotions until they would make a majority of the
+        // initial members voters. A smaller group of voters could lose its quorum through one
+        // failure, and then be unable to admit the remaining members.
         let is_early = self.applier.with_store(|store| {
             let ready = store.missing_voters().filter(|id| due.contains(id)).count();
             let expected = voters + store.missing_voters().count();
@@ -228,8 +229,9 @@ impl Core {
 
         let settings: Settings = self.applier.with_store(change::read_settings);
         let mut liveness = self.liveness(now);
-        // Do not automatically remove learners that an operator added, because they would become
-        // standbys and then rejoin as voters.
+        // Exempt the learners that an operator added from automatic removal. A removed learner
+        // would become a standby, and could then rejoin as a voter, which the operator did not ask
+        // for.
         self.applier
             .with_store(|store| liveness.learners.retain(|id| !store.stays_learner(*id)));
 
@@ -267,14 +269,16 @@ impl Core {
             let _ = response.send(Err(ChangeError::NotInSync.into()));
         } else {
             self.changes.add(change, Some(response), now);
-            // Send a heartbeat now, because the change depends on which members are reachable.
+            // Send a heartbeat now to learn which members are reachable, and so whether the cluster
+            // would keep its quorum after the change.
             self.raft.ping();
         }
     }
 
     /// Proposes the next change of the membership, unless one is in progress.
     pub(super) fn propose_change(&mut self, now: Duration) {
-        // Also wait during a leadership transfer, because the raft crate would drop the proposal.
+        // Propose nothing during a leadership transfer, because the raft crate would drop the
+        // proposal.
         if !self.leads()
             || self.changes.has_nothing_to_propose()
             || self.raft.raft.lead_transferee.is_some()
@@ -300,7 +304,8 @@ impl Core {
             Next::Propose(proposal) => proposal,
         };
 
-        // Propose the queued commands first, to keep the order of arrival.
+        // Propose the queued writes before this membership change, so that the log keeps the order
+        // in which they arrived.
         self.propose(now);
         let id = self.writes.next_id();
         let command = match self.find_change_author(&proposal.change, now) {
@@ -325,8 +330,8 @@ impl Core {
         }
     }
 
-    /// Returns the author of a change: the operator, or else this leader. Returns `None` if the cluster version has no audit
-    /// log.
+    /// Returns the author to record for a change: the operator who requested it, or this leader if
+    /// the change is automatic. Returns `None` if the cluster version has no audit log.
     fn find_change_author(&self, change: &ClusterChange, now: Duration) -> Option<Author> {
         self.applier
             .with_store(|store| store.check_audit_log().ok())?;
@@ -336,7 +341,9 @@ impl Core {
         })
     }
 
-    /// Transfers leadership because this leader's own removal was requested. The new leader handles the retried request.
+    /// Transfers leadership so that this member can be removed from the cluster. The new leader
+    /// handles the removal when the request is retried. If no member takes over in time, refuses
+    /// the removal.
     fn transfer_leadership_to_leave(&mut self, now: Duration) {
         let since = *self.peer_activity.transfers_since.get_or_insert(now);
         if now.saturating_sub(since) < self.settings.election_timeout() * SUCCESSION_TIMEOUTS {
@@ -347,8 +354,10 @@ impl Core {
         }
     }
 
-    /// Records the peer URL that a member announced when it connected. The URL is kept even for an unknown member, because
-    /// the entry or snapshot that adds it may arrive later, with an older address.
+    /// Records the peer URL that a member announced when it connected.
+    ///
+    /// The URL is kept even if the member is not known yet. The log entry or snapshot that adds the
+    /// member may arrive later, and may contain an outdated URL.
     pub fn address_changed(&mut self, from: MemberId, peer_url: String) {
         let before = self
             .peer_activity
@@ -423,12 +432,13 @@ impl Core {
         self.removed
     }
 
-    /// Returns whether to believe the member `by`, which reports that another process is already
-    /// running as this member. `by` must be a voter, and this member must have been without a
-    /// leader for some time.
+    /// Returns whether to trust a report from member `by` that another process is running with this
+    /// member's id. The report is trusted only if `by` is a voter, and this member has had no
+    /// leader for `COPY_TIMEOUTS` election timeouts.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
-        // Require both Raft and `raft_status`, which may lag behind Raft, to show no leader. Until
-        // `raft_status` catches up, `led_since` is not the time at which the leader was lost.
+        // Measure the time without a leader from `led_since`, the time of the last leader change.
+        // That field is part of `raft_status`, which can lag behind Raft, so require both to show
+        // no leader.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
         let leaderless = now.saturating_sub(self.raft_status.led_since);
         !has_leader
@@ -447,7 +457,8 @@ impl Core {
                 .any(|entry| member_changes::removes(entry, me))
     }
 
-    /// Returns whether this member's removal is confirmed, so that it can stop without harming the other members.
+    /// Returns whether this member's removal from the cluster is confirmed. Only then can it stop
+    /// without harming the other members.
     pub fn is_removed(&self) -> bool {
         self.removed
     }

@@ -19,42 +19,46 @@ use crate::cluster::quorum::majority;
 use crate::consensus::message::{Forwarded, RaftMessage};
 use crate::store::Store;
 
-/// The leader's state while some of the cluster's initial voters have not joined. Raft does not
-/// count those voters, so requests may need a larger quorum than Raft's own.
+/// The leader's state for enforcing the full quorum: a majority of all initial voters, including
+/// those that have not joined yet. Raft's own quorum ignores the missing voters, so it can be
+/// smaller.
 #[derive(Default)]
 pub(super) struct FullQuorum {
-    /// Whether the leader has recently heard from too few voters to reach this larger quorum.
+    /// Whether the leader has lost contact with a majority of the initial voters, counting those
+    /// that have not joined.
     pub(super) is_lost: bool,
-    /// Whether to force a new term, which resets each lease to its full TTL. Set when a lost quorum
-    /// has kept clients from renewing their leases.
+    /// Whether the leader must force a new Raft term, because clients could not renew their leases
+    /// while `is_lost` was set. A new term resets each lease to its full TTL.
     needs_new_term: bool,
     /// The voters that have responded to each pending read-index query, keyed by the context bytes
     /// that identify the query.
     responses: BTreeMap<Bytes, BTreeSet<MemberId>>,
-    /// The batches of writes that are delayed until a read-index query confirms the quorum. Each
-    /// batch's sequence number is the context of its query.
+    /// The batches of writes that wait until a read-index query shows that enough voters are
+    /// reachable. Each batch has a sequence number, which also identifies its query.
     held: VecDeque<(u64, Vec<Forwarded>)>,
     last_batch: u64,
 }
 
 impl Core {
-    /// Returns the size of a majority of all voters, including initial voters that have not joined.
-    /// Returns `None` if Raft's own quorum is just as large.
+    /// Returns the size of the quorum if initial voters that have not joined yet are counted too.
+    /// Returns `None` if counting them does not enlarge the quorum.
     pub(super) fn full_quorum_size(&self) -> Option<usize> {
         let voters = self.applier.configuration().voters.len();
         let missing = (self.applier).with_store(|store| store.missing_voters().count());
         Some(majority(voters + missing)).filter(|size| *size > majority(voters))
     }
 
-    /// Returns whether enough voters exist and respond to confirm a read-index query.
+    /// Returns whether enough voters have joined and are responding to form a majority of all
+    /// voters, joined or not. A read-index query needs that majority.
     pub(super) fn may_reach_full_quorum(&self) -> bool {
         let voters = self.applier.configuration().voters.len();
         !self.full_quorum.is_lost && self.full_quorum_size().is_none_or(|size| size <= voters)
     }
 
-    /// Returns whether keys and leases may expire. If some initial voters have not joined, this
-    /// leader needs recent responses from a majority of all voters, counting the missing voters in
-    /// the total.
+    /// Returns whether this leader may expire keys and leases.
+    ///
+    /// While some initial voters have not joined, Raft's quorum is not enough. The leader must have
+    /// heard recently from a majority of all voters, joined or not.
     pub(super) fn may_expire(&self, now: Duration) -> bool {
         let has_responded = |size| {
             let liveness = self.liveness(now);
@@ -68,8 +72,8 @@ impl Core {
         !self.full_quorum.needs_new_term && self.full_quorum_size().is_none_or(has_responded)
     }
 
-    /// Updates whether this leader is in contact with a majority of all voters, including initial
-    /// voters that have not joined.
+    /// Rechecks whether this leader can reach a majority of all voters, and records the result.
+    /// Initial voters that have not joined yet count towards the total.
     pub(super) fn watch_full_quorum(&mut self, now: Duration) {
         let size = self.full_quorum_size();
         let size = size.filter(|_| !self.applier.with_store(Store::is_forming));
@@ -106,7 +110,8 @@ impl Core {
         }
     }
 
-    /// Holds writes back until the next read-index query confirms the quorum.
+    /// Delays the writes in `batch` until the next read-index query confirms that the leader has a
+    /// quorum.
     pub(super) fn hold_writes(&mut self, batch: Vec<Forwarded>) {
         if !self.may_reach_full_quorum() {
             return self.writes.mark_unsent(batch.iter().map(|write| write.id));
@@ -119,8 +124,8 @@ impl Core {
         self.reads.add_query(self.settings.member, context);
     }
 
-    /// Queues for proposal the writes that were waiting for a quorum check. `context` encodes the
-    /// number of the last batch that the check covers.
+    /// Releases the writes that were held until a quorum responded, so that they get proposed.
+    /// `context` encodes the number of the last batch to release.
     pub(super) fn release_writes(&mut self, context: &[u8], now: Duration) {
         let last = context.try_into().map_or(0, u64::from_be_bytes);
         let held = &mut self.full_quorum.held;
@@ -129,9 +134,12 @@ impl Core {
         self.queue_commands(released, now);
     }
 
-    /// Counts a heartbeat response towards a pending read. Until `full_quorum_size` voters have
-    /// responded, strips the response's read-index context, so that the raft crate cannot confirm
-    /// the read with its smaller quorum.
+    /// Counts a heartbeat response towards confirming a pending read, while some initial voters
+    /// have not joined.
+    ///
+    /// The read needs a majority of all initial voters, but the raft crate counts only those that
+    /// have joined. So the read-index context is removed from each response until enough voters
+    /// have responded.
     pub(super) fn count_response(&mut self, from: MemberId, response: &mut RaftMessage) {
         let Some(size) = self.full_quorum_size() else {
             return;

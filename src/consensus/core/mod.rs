@@ -1,7 +1,9 @@
-//! The consensus state machine of one member: the raft node, the writing side of the store, and the pending requests.
+//! The consensus state machine of one member. It runs the Raft node, applies committed entries to
+//! the store, and tracks pending requests.
 //!
-//! This module does no I/O. Inputs go in with their arrival time, and [`Work`] comes out. The driver runs the core on real
-//! disks and sockets, and the simulation on simulated ones.
+//! This module does no I/O. It takes timestamped inputs, and returns the I/O to perform as
+//! [`Work`]. The driver performs it on real disks and sockets. The simulation tests use simulated
+//! ones.
 
 mod alarms;
 pub(super) mod apply;
@@ -92,16 +94,16 @@ pub struct Core {
     outgoing: Vec<Message>,
     /// A snapshot from the leader and its decoded store, held until the next `Ready` installs them.
     received: Option<(SnapshotMeta, Store)>,
-    /// The `Ready` number and log index of the snapshot being installed. The snapshot counts as
-    /// applied once the writes of that `Ready` are on disk.
+    /// The snapshot being installed, as (number of the raft crate's `Ready` batch, Raft index). The
+    /// snapshot counts as applied once that batch is on disk.
     installing: Option<(u64, u64)>,
     /// The timestamp of the last proposed entry that expires keys or updates the cluster clock.
     /// Cleared once that entry is applied.
     clock_proposed: Option<ClusterTime>,
     /// The timestamp of the last proposed v3 maintenance entry, until that entry is applied.
     maintenance_proposed: Option<ClusterTime>,
-    /// The v3 revision at which this leader last proposed a maintenance entry, which frees
-    /// compacted versions. `None` while no maintenance is due.
+    /// The v3 revision at the time when this leader last proposed to free compacted key versions.
+    /// `None` while no such maintenance is due.
     maintained_revision: Option<Revision>,
     /// Whether an auto-compaction retention is configured. If so, the core does not compact old v3
     /// versions on its own.
@@ -112,9 +114,11 @@ pub struct Core {
     full_quorum: missing_voters::FullQuorum,
     /// Whether a member's peer URL has changed, which the next [`Work`] must report.
     has_new_address: bool,
-    /// The number of the `Ready` that makes the last membership change durable on this disk.
+    /// The sequence number of the Raft `Ready` batch whose WAL write makes the last membership
+    /// change durable.
     membership_ready: Option<u64>,
-    /// The ids of all removed members, if the next [`Work`] must report them.
+    /// The IDs of all removed members, waiting to be passed to the driver in the next [`Work`].
+    /// `None` if there is no update.
     removed_ids: Option<Vec<MemberId>>,
     /// Whether this member's own removal from the cluster is confirmed.
     removed: bool,
@@ -363,8 +367,8 @@ impl Core {
             let meta = meta.clone();
             self.step(message, now);
 
-            // Keep the decoded store only if Raft accepted this snapshot. Otherwise an older
-            // snapshot that arrives late could replace the store that is about to be installed.
+            // Keep the decoded store only if Raft has accepted this snapshot. A stale snapshot that
+            // arrives late must not overwrite a newer store in `self.received`.
             let pending = self.raft.raft.raft_log.unstable_snapshot().as_ref();
             if pending.is_some_and(|snapshot| snapshot.get_metadata().index == meta.index) {
                 self.received = Some((meta, store));
@@ -428,11 +432,16 @@ impl Core {
         }
     }
 
-    /// Returns whether this member leads or may start an election. Only then may the raft crate be ticked.
+    /// Returns whether this member is the leader or may start an election. The raft crate must not
+    /// be ticked otherwise.
     ///
-    /// A member must not campaign while committed entries are missing from its log. It must also wait until a snapshot being
-    /// installed is on disk, because the raft crate would read entries that the snapshot replaced. A sole voter must first
-    /// sync its whole log, because it wins at once, without the sync that precedes a vote request.
+    /// An election must wait in three cases:
+    ///
+    /// - Committed entries are missing from this member's log.
+    /// - A snapshot is being installed. The raft crate would read entries that the snapshot has
+    ///   replaced.
+    /// - This member is the only voter, and its log is not synced. It would win at once, skipping
+    ///   the sync that normally precedes a vote request.
     fn may_campaign(&self) -> bool {
         let alone = self.applier.configuration().voters == [self.settings.member.get()];
         self.installing.is_none()
@@ -520,9 +529,10 @@ impl Core {
         configuration.voters.len() + configuration.learners.len()
     }
 
-    /// Publishes the result of a store hash comparison. This member is marked for replacement only
-    /// if a majority agrees on another hash. If no hash has a majority, it is only marked as
-    /// diverged.
+    /// Publishes the result of comparing store hashes with the other members.
+    ///
+    /// A mismatch marks this member as diverged. If a majority agrees on a different hash, this
+    /// member is also marked for replacement.
     fn record_agreement(&mut self, agreement: Agreement) {
         self.raft_status.diverged = agreement != Agreement::Same || self.has_conflict;
         if agreement == Agreement::Damaged && !self.raft_status.outvoted {
@@ -547,7 +557,8 @@ impl Core {
         self.raft.raft.term
     }
 
-    /// Returns the index of the last applied entry.
+    /// Returns the Raft index up to which the store reflects the log. It can lag behind the commit
+    /// index.
     pub fn applied_index(&self) -> u64 {
         self.applier.applied_index()
     }

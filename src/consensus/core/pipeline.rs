@@ -1,4 +1,5 @@
-//! The leader's replication pipeline: when the next batch of entries is proposed, and how many may be in flight.
+//! Decides when the leader proposes the next batch of log entries, and how many appends may be in
+//! flight to a follower.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -6,15 +7,14 @@ use std::time::Duration;
 use crate::consensus::pending::round_trip::{HOLD_MAX, RoundTrip};
 use crate::consensus::settings::APPENDS_IN_FLIGHT_MIN;
 
-/// Maximum number of unacknowledged appends to a follower that keeps up.
+/// Maximum number of in-flight appends to a follower that is not lagging.
 const WINDOW_APPENDS: usize = 512;
 
 /// Maximum bytes of unacknowledged appends to a follower. The raft crate limits only their number.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// Minimum number of entries in a batch that makes a saturated leader delay the next batch. The
-/// leader waits briefly for the next batch to reach the same size, because the same clients are
-/// likely to write again.
+/// The batch size, in entries, from which a heavily loaded leader waits briefly for the next batch
+/// to grow equally large. Waiting pays off because the same clients are likely to write again.
 const LINGER_ENTRIES: usize = 8;
 
 /// Time for which the next batch may wait for more entries, as a multiple of the commit latency.
@@ -45,7 +45,8 @@ pub(super) struct Batch {
 }
 
 impl Pipeline {
-    /// Records a proposed batch, and forgets the oldest batches that no longer fit in the replication window.
+    /// Records a proposed batch. Forgets the oldest batches as needed to stay within `WINDOW_BYTES`
+    /// and `WINDOW_APPENDS`.
     pub(super) fn push(&mut self, batch: Batch) {
         self.bytes += batch.bytes;
         while (self.bytes > WINDOW_BYTES || self.batches.len() >= WINDOW_APPENDS)
@@ -56,7 +57,7 @@ impl Pipeline {
         self.batches.push_back(batch);
     }
 
-    /// Records the commit index, and measures the latency of the newest batch that it commits.
+    /// Records the commit index, and measures the latency of the most recently committed batch.
     pub(super) fn record_commit(&mut self, committed: u64, now: Duration) {
         let before = std::mem::replace(&mut self.committed, committed);
         if committed > before
@@ -101,8 +102,11 @@ impl Pipeline {
         Some(last.proposed_at + hold)
     }
 
-    /// Returns how many appends may be in flight to a follower whose log matches up to index `matched`. A follower that is
-    /// far behind gets a small window: its appends have the maximum size, and too many would overflow the send queue.
+    /// Returns how many appends may be in flight to a follower that has replicated the log up to
+    /// index `matched`.
+    ///
+    /// The limit is lower for a follower that is far behind. Each append to that follower has the
+    /// maximum size, so a high limit would overflow the send queue.
     pub(super) fn window(&self, matched: u64) -> usize {
         let follows = |oldest: &Batch| matched + oldest.entries as u64 >= oldest.last_index;
         if self.bytes <= WINDOW_BYTES && self.batches.front().is_some_and(follows) {

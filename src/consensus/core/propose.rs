@@ -1,5 +1,7 @@
-//! Proposes client writes at the leader, and forwards them there from a follower. Also proposes the
-//! leader's own entries for TTL expiry, the cluster clock and v3 maintenance.
+//! Turns client writes into Raft proposals. The leader proposes them directly, and a follower
+//! forwards them to the leader.
+//!
+//! Also proposes the leader's own entries for TTL expiry, the cluster clock and v3 maintenance.
 
 use std::time::Duration;
 
@@ -14,12 +16,12 @@ use crate::consensus::message::{Body, Forwarded, Message};
 use crate::store::mvcc::{self, Operation};
 use crate::store::{ClusterTime, Command, CommandId, WallTime, codec};
 
-/// The tolerated error in the stored offset between the cluster clock and wall time. The leader
-/// corrects larger errors. The tolerance exceeds the usual clock skew between hosts.
+/// The maximum drift between the cluster's clock and wall time before the leader corrects their
+/// stored offset. It exceeds the usual clock skew between hosts.
 const WALL_CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
 
 impl Core {
-    /// Accepts a write, unless the disk is full.
+    /// Queues a client's write for proposal, or refuses it if the disk is too full.
     pub(super) fn write(&mut self, write: Write, now: Duration) {
         match self.refusal_of(&write.command) {
             Some(refused) => write.responder.refuse(refused),
@@ -63,8 +65,9 @@ impl Core {
 
     /// Queues commands for proposal.
     ///
-    /// Raft's quorum does not count initial voters that have not joined yet. If counting them gives
-    /// a larger quorum, the leader holds the commands until that many voters respond.
+    /// While some of the cluster's initial voters have not joined, Raft's quorum may be a minority
+    /// of all voters. To prevent split brain, the leader then holds the commands until a majority
+    /// of all voters has responded.
     pub(super) fn propose_commands(&mut self, commands: Vec<Forwarded>, now: Duration) {
         if self.leads() && self.full_quorum_size().is_some() {
             self.hold_writes(commands);
@@ -73,8 +76,8 @@ impl Core {
         }
     }
 
-    /// Timestamps commands and queues them for proposal. A non-leader drops them, and their sender retries with the new
-    /// leader.
+    /// Timestamps commands and queues them for proposal. Drops them if this member is not the
+    /// leader, because their sender will retry with the new leader.
     pub(super) fn queue_commands(&mut self, commands: Vec<Forwarded>, now: Duration) {
         if !self.leads() {
             return;
@@ -83,7 +86,8 @@ impl Core {
         let stamp = self.stamp(now);
         for Forwarded { id, command } in commands {
             if !self.has_space_to_propose(&command) {
-                // Keep the write for a retry, because the next leader may have space for it.
+                // This leader's disk is full. Keep the write for a retry, because the next leader
+                // may have space for it.
                 self.writes.mark_unsent([id]);
                 continue;
             }
@@ -163,16 +167,21 @@ impl Core {
         }
     }
 
-    /// Queues an expiry entry if a deadline has passed. Otherwise queues an entry that only records the cluster time, if no
-    /// timestamp was written for [`clock_written_every`](crate::consensus::Settings::clock_written_every).
+    /// Queues the first of these log entries that is due:
+    ///
+    /// 1. `Expire`, if a v2 key's TTL has run out.
+    /// 2. `SetWallClock`, if the stored offset between cluster time and wall time needs correcting.
+    /// 3. `Tick`, if the cluster time has not been written for
+    ///    [`clock_written_every`](crate::consensus::Settings::clock_written_every).
+    ///
+    /// Queues nothing while there are no TTLs or leases.
     pub(super) fn propose_clock(&mut self, now: Duration) {
         if !self.has_log_space(0) {
             return;
         }
 
-        // Skip the deadlines for which an expiry entry has already been proposed. Do not wait for
-        // that entry to be applied before handling later deadlines, because that is slow if the
-        // leader's disk is stalled.
+        // Look for the next TTL deadline that no proposed expiry entry covers yet. Waiting for the
+        // proposed entry to be applied would delay later expiries if the leader's disk is stalled.
         let proposed = self.clock_proposed;
         let (has_deadlines, next, written, zero) = self.applier.with_store(|store| {
             let first = store.next_deadline();
@@ -208,7 +217,8 @@ impl Core {
         let term = self.term();
         let reading = self.stamp(now);
         let compaction = self.choose_compaction(reading).map(Operation::Compact);
-        // Always follow a compaction with a maintenance step, which starts to free the compacted versions.
+        // Always follow a compaction with `Operation::Maintain`, which frees the memory of the
+        // compacted versions.
         let is_due = compaction.is_some()
             || (self.applier).with_store(|store| store.needs_maintenance(term, reading));
         if !is_due {
@@ -227,8 +237,8 @@ impl Core {
         }
     }
 
-    /// Computes the wall time at which the cluster clock read zero. Returns `None` if the `stored` value is within
-    /// [`WALL_CLOCK_ERROR_MAX`] of the result, and so needs no correction.
+    /// Computes the wall time at which the cluster clock read zero. Returns `None` if the stored
+    /// time, `stored`, is already accurate to within [`WALL_CLOCK_ERROR_MAX`].
     fn wall_clock_zero(
         &self,
         reading: ClusterTime,

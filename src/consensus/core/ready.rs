@@ -1,5 +1,5 @@
-//! Production of the core's [`Work`], mostly from a `Ready` of the raft crate: messages to send, and entries to write and
-//! apply.
+//! Builds the core's [`Work`]: the messages to send, and the entries to write and apply. Most of it
+//! comes from the raft crate's `Ready`.
 
 use std::time::Duration;
 
@@ -35,8 +35,8 @@ impl Core {
             && !self.is_commit_due()
             && !self.snapshots.is_due(self.applied_index(), now)
         {
-            // Respond to waiting reads last, because that wakes client threads. They could
-            // otherwise take the CPU before the next read-index query is sent.
+            // Respond to waiting reads only when no other work is left. Responding wakes client
+            // threads, which would compete for the CPU and delay the next read-index query.
             self.reads.release(self.applied_index());
             return None;
         }
@@ -51,14 +51,17 @@ impl Core {
         Some(work)
     }
 
-    /// Sends the responses and events of the entries just applied. Dispatch Raft messages and WAL
-    /// writes first, because this call wakes client threads, which would compete with that work for
-    /// the CPU. [`Core::work`] also delivers anything still buffered.
+    /// Sends the responses and watch events of the entries just applied.
+    ///
+    /// Call this after dispatching Raft messages and WAL writes, because it wakes client threads
+    /// that would compete with them for the CPU. Anything left undelivered is sent by the next
+    /// [`Core::work`].
     pub fn deliver(&mut self) {
         self.applier.deliver();
     }
 
-    /// Wakes the watchers of the v3 keys and fleet records that the applied entries have changed.
+    /// Wakes the tasks that watch v3 keys or the rollout and drain records, if the applied entries
+    /// have changed what they watch.
     pub(in crate::consensus) fn wake_watches(&self, records: &tokio::sync::watch::Sender<u64>) {
         let revision = self.applier.with_store(|store| {
             self.applier.watches.advance(store);
@@ -67,7 +70,8 @@ impl Core {
         records.send_if_modified(|known| std::mem::replace(known, revision) != revision);
     }
 
-    /// Turns the next `Ready` of the raft crate into work, and applies its committed entries.
+    /// Takes the raft crate's next `Ready`, adds its disk writes and messages to `work`, and
+    /// applies its committed entries.
     fn handle_ready(&mut self, work: &mut Work, now: Duration) {
         let mut ready = self.raft.ready();
         let number = ready.number();
@@ -98,8 +102,9 @@ impl Core {
             .collect();
         batch.compact = self.snapshots.take_note();
 
-        // Sync the commit index of a membership change, so that this member never counts a removed member again after a
-        // crash.
+        // Write the commit index to disk when a membership change commits. After a crash, this
+        // member could otherwise revert to the old membership, and count a removed member toward
+        // the quorum.
         let has_membership = committed.iter().any(is_membership) || batch.reset.is_some();
         if has_membership {
             self.membership_ready = Some(number);
@@ -201,7 +206,8 @@ impl Core {
             .received
             .take_if(|(received, _)| received.index == meta.index);
         let Some((_, store)) = received else {
-            // This cannot happen: only `snapshot_received` passes snapshots to the raft crate, and it keeps their store.
+            // This is unreachable. Every snapshot reaches the raft crate through
+            // `snapshot_received`, which also saves the decoded store in `self.received`.
             panic!(
                 "raft accepted the snapshot {} before it was received",
                 meta.index
@@ -216,11 +222,14 @@ impl Core {
         self.applier.install(meta, store);
     }
 
-    /// Splits messages into those that may be sent at once, and those that wait until the `Ready` is on disk.
+    /// Splits messages into those to send at once, and those to send after the `Ready` is on disk.
     ///
-    /// A leader's messages (`free`) are sent at once. A non-leader's messages (`persisted`) wait, except for heartbeat
-    /// responses, which do not depend on the log. All messages wait while a change of term or vote is unsynced. This matters
-    /// for a sole voter, which leads at once: its learners must not see a term that it could reuse after a crash.
+    /// - A leader's messages (`free`) are sent at once.
+    /// - A non-leader's messages (`persisted`) wait. Heartbeat responses are exempt, because they
+    ///   do not depend on the log.
+    /// - While a new term or vote is not on disk, all messages wait. A sole voter becomes leader
+    ///   before its term is synced, and could otherwise send that term to learners, crash, and use
+    ///   the term again.
     fn split_messages(
         &mut self,
         (free, persisted): (Vec<eraftpb::Message>, Vec<eraftpb::Message>),
@@ -263,7 +272,8 @@ impl Core {
                 raft.clock = Some(reading);
                 raft.reject = self.full_quorum.is_lost;
                 if raft.context.is_empty() {
-                    // Tag the heartbeat. Followers echo the tag, so the statistics can match each response to its heartbeat.
+                    // Put the current time in the heartbeat's context. Followers echo the context,
+                    // which lets the leader's statistics match each response to its heartbeat.
                     raft.context = reading.as_nanos().to_be_bytes().to_vec().into();
                 }
             }

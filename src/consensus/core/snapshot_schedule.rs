@@ -10,19 +10,22 @@ use crate::store::Store;
 use crate::util::backoff::Backoff;
 use crate::wal::SnapshotMeta;
 
-/// The log size in bytes at which a snapshot no longer waits for the configured number of entries.
-/// This limits disk use, because the write-ahead log can be truncated only after a snapshot.
+/// The log size, in bytes, above which a snapshot may be taken before the configured number of
+/// entries is reached. This limits disk use, because the write-ahead log can be truncated only
+/// after a snapshot.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 
-/// How many times larger than the last snapshot the log must grow before the next snapshot. The
-/// required log size is capped at [`LOG_BYTES_MAX`].
+/// The ratio of log size to last snapshot size that a periodic snapshot requires. Once the log
+/// reaches [`LOG_BYTES_MAX`], a ratio of 1 is enough.
 ///
-/// A higher factor encodes the whole store less often, but leaves more log to replay at a restart.
+/// A higher ratio means fewer snapshots, but more log to replay at a restart.
 const LOG_SIZE_FACTOR: u64 = 4;
 
-/// The divisor that limits overwritten or deleted data on disk to `store size / OBSOLETE_DIVISOR`,
-/// or to [`LOG_BYTES_MAX`] if that is larger. Reaching the limit triggers a snapshot, because a
-/// restart would have to load that data into memory.
+/// The divisor that sets how much overwritten or deleted data may remain on disk. The limit is
+/// `store size / OBSOLETE_DIVISOR`, but at least [`LOG_BYTES_MAX`].
+///
+/// Reaching the limit triggers a snapshot, so that a restart does not have to load the obsolete
+/// data.
 const OBSOLETE_DIVISOR: u64 = 5;
 
 /// Minimum number of bytes by which the store must shrink to trigger a snapshot. The store must also have halved in size.
@@ -59,25 +62,28 @@ pub(crate) struct SnapshotSchedule {
     durable_index: u64,
     last_bytes: u64,
     log_bytes: u64,
-    /// The current [size](total_bytes) of the store.
+    /// The current size of the store, as computed by [`total_bytes`].
     store_bytes: u64,
     /// The size of the store when the last snapshot was started.
     last_store_bytes: u64,
-    /// The clients that wait for a snapshot, each with the log index that the snapshot must cover. One item per request.
+    /// The pending client requests for a snapshot, each with the log index that the snapshot must
+    /// cover.
     waiting: Vec<(u64, oneshot::Sender<bool>)>,
     running: bool,
     /// The time at which the last snapshot was started.
     started: Duration,
     /// The number of consecutive failed snapshots.
     failures: u32,
-    /// Whether the last started snapshot was requested for a follower or to free disk space.
+    /// Whether the most recent snapshot was started on request (for a follower, or to free disk
+    /// space), rather than on schedule.
     is_needed: bool,
-    /// Whether a new snapshot is requested for a follower or to free disk space, however recent the last one is.
+    /// Whether to take a snapshot even if the last one is recent. Set when a follower needs a
+    /// snapshot, or to free disk space.
     wanted: bool,
     /// Whether the last snapshot's file is damaged.
     is_damaged: bool,
-    /// The last attempt to free space on a full disk by writing a snapshot, which allows older log
-    /// entries to be deleted.
+    /// The last attempt to free space on a full disk by writing a snapshot. A snapshot allows older
+    /// log entries to be deleted.
     for_space: Option<SpaceAttempt>,
     /// A durable snapshot that is not yet recorded in the write-ahead log.
     unrecorded_snapshot: Option<SnapshotMeta>,
@@ -205,8 +211,8 @@ impl SnapshotSchedule {
         })
     }
 
-    /// Returns whether a snapshot is due at this applied index. After a failure, a requested snapshot is due again after a
-    /// delay, even without new writes.
+    /// Returns whether to start a snapshot now, given the applied log index `index`. If a requested
+    /// snapshot has failed, it becomes due again after a delay, even without new writes.
     pub(crate) fn is_due(&self, index: u64, now: Duration) -> bool {
         let is_awaited = |(index, _): &(u64, _)| *index > self.durable_index;
         let wanted =
@@ -223,7 +229,8 @@ impl SnapshotSchedule {
             && (wanted || self.is_damaged || self.is_enough(index - self.last_index))
     }
 
-    /// Returns whether the log, with `entries` entries since the last snapshot, justifies a new snapshot.
+    /// Returns whether a periodic snapshot is due. `entries` is the number of log entries since the
+    /// last snapshot.
     fn is_enough(&self, entries: u64) -> bool {
         let is_long = |every| entries >= every || self.log_bytes >= LOG_BYTES_MAX;
         let share = self.last_bytes.saturating_mul(LOG_SIZE_FACTOR);
@@ -269,7 +276,8 @@ impl SnapshotSchedule {
         self.running = false;
     }
 
-    /// Returns whether a snapshot is needed for a follower or for disk space, and the last two attempts to write it failed.
+    /// Returns whether a needed snapshot has failed at least twice in a row. A snapshot is needed
+    /// to catch up a follower or to free disk space.
     pub(crate) fn is_stuck(&self) -> bool {
         self.failures >= 2 && self.is_needed
     }
@@ -290,8 +298,8 @@ impl SnapshotSchedule {
         self.unrecorded_snapshot.is_some()
     }
 
-    /// Takes the snapshot that is on disk but not yet recorded in the WAL, if any. Also notifies
-    /// the callers that wait for that snapshot.
+    /// Returns and clears the metadata of a snapshot that is on disk but not yet recorded in the
+    /// WAL. Also notifies the clients that wait for that snapshot.
     pub(crate) fn take_note(&mut self) -> Option<SnapshotMeta> {
         let meta = self.unrecorded_snapshot.take()?;
         self.respond(meta.index, true);

@@ -9,7 +9,8 @@ use crate::consensus::message::{RaftKind, RaftMessage};
 use crate::store::{ClusterTime, codec};
 use crate::wal::{Entry, EntryKind, SnapshotMeta};
 
-/// Restores the cluster clock at startup from the snapshot's `reading` and the timestamps of the later entries.
+/// Restores the cluster clock at startup. Starts from `reading`, the time stored in the snapshot,
+/// and follows the timestamps of the later log entries.
 pub(super) fn recover_clock(
     reading: ClusterTime,
     snapshot: &SnapshotMeta,
@@ -55,7 +56,8 @@ impl Core {
     }
 }
 
-/// Returns the cluster time at which the leader proposed `entry`. The empty entry of a new leader has no timestamp.
+/// Returns the cluster time at which the leader proposed `entry`. Returns `None` for a membership
+/// entry, and for the empty entry that a new leader appends.
 fn stamp_of(entry: &Entry) -> Option<ClusterTime> {
     match entry.kind {
         EntryKind::Command => codec::stamp_of(&entry.data),

@@ -21,7 +21,8 @@ impl Core {
         }
     }
 
-    /// Transfers leadership to a voter that has an entry above `index`, or to any voter if `index` is 0.
+    /// Transfers leadership to a voter that has replicated the log beyond `index`. If `index` is 0,
+    /// any voter qualifies.
     pub(super) fn transfer_leadership_beyond(&mut self, index: u64) {
         self.transfer_leadership_if(|_, progress| index == 0 || progress.matched > index);
     }
@@ -39,7 +40,8 @@ impl Core {
         let voters = self.applier.configuration().voters.iter();
         let ranked = voters.filter_map(|&id| {
             let member = MemberId::new(id).filter(|id| *id != self.settings.member)?;
-            // Use the time of the last message, because the raft crate clears `recent_active` once per election timeout.
+            // Judge reachability by the time of the voter's last message. The raft crate's
+            // `recent_active` flag is unsuitable, because it is cleared once per election timeout.
             let heard = self.peer_activity.heard_within(member, timeout)?;
             let progress = self.raft.raft.prs().get(id)?;
             let is_replicating = progress.state == ProgressState::Replicate;

@@ -21,7 +21,7 @@ pub struct Recovered {
 /// Work for the driver, to be carried out in field order. The `messages` may be sent at once, without waiting for the disk.
 #[derive(Default)]
 pub struct Work {
-    /// The outgoing messages for the transport to send to other members.
+    /// The messages for other members, such as appends, votes and forwarded writes.
     pub messages: Vec<Message>,
     /// A batch to write to the WAL. Once it is synced, the caller must pass its number to
     /// [`Core::persisted`](super::Core::persisted).
@@ -32,9 +32,8 @@ pub struct Work {
     pub applied: usize,
     /// The members with their current peer URLs. `None` if the list is unchanged.
     pub members: Option<Vec<Member>>,
-    /// The ids of all removed members, so that the transport can tell them of their removal. Set
-    /// only once the membership change is on disk, because a crash could otherwise make this member
-    /// forget a removal that it has announced.
+    /// The IDs of all removed members, so that the transport can notify them. Set only after the
+    /// removal is on disk, so that a crash cannot undo a removal that was already announced.
     pub removed_ids: Option<Vec<MemberId>>,
 }
 

@@ -39,12 +39,12 @@ const BATCH_MAX: usize = 512;
 /// The reason why the driver ended without an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The driver was shut down on request, as by `Running::stop`.
+    /// The driver was shut down on request, for example by `Running::stop`.
     Stopped,
     /// The member was removed from the cluster. Its id is never used again, and its data is obsolete.
     Removed,
-    /// This member's data directory was copied from another member that is still running. The text
-    /// describes both processes.
+    /// This process runs on a copy of the data directory of a member that is still running. The
+    /// string describes the original process and the copy.
     IsCopy(String),
 }
 
@@ -93,13 +93,13 @@ fn wall_clock_before(elapsed: Duration) -> WallTime {
 }
 
 impl<O: Outbox> Driver<O> {
-    /// Handles inputs and ticks until the member is stopped or removed, or its data directory turns
-    /// out to be a copy of a running member's.
+    /// Handles inputs and ticks until the member is stopped or removed. Also ends if the data
+    /// directory turns out to be a copy of one that another running member uses.
     ///
     /// # Errors
     ///
     /// - [`DriverError::Disk`]: the disk failed.
-    /// - [`DriverError::Timer`]: the operating system refused a timer.
+    /// - [`DriverError::Timer`]: a timer could not be created or armed.
     pub(super) async fn run(mut self) -> Result<End, DriverError> {
         let now = self.now();
         let mut next_tick = now + self.tick;
@@ -262,7 +262,8 @@ impl<O: Outbox> Driver<O> {
                 removed_ids,
             } = work;
             let applying = (applied > 0).then(|| self.now().saturating_sub(now));
-            // Check `members` too, because installing a snapshot sets it without applying any entry.
+            // An installed snapshot also counts as new state. It applies no entries, so detect it
+            // by `members` being set.
             let has_new_state = applied > 0 || members.is_some();
 
             if let Some(members) = members {
@@ -392,10 +393,12 @@ async fn run_others() {
     .await;
 }
 
-/// Collects `first` and further queued inputs, up to [`BATCH_MAX`], and only then reads the clock.
+/// Collects `first` and further queued inputs, up to [`BATCH_MAX`]. Returns them with the current
+/// time.
 ///
-/// The order matters: a key's TTL must not start before its write arrived, and a message may carry the leader's clock. If the
-/// clock were read first and the thread were then preempted, keys would expire early.
+/// Reads the clock last, so that no input is dated before its arrival. Keys would otherwise expire
+/// early: a write's TTL would start too soon, and the leader's time in a heartbeat would set this
+/// member's cluster clock ahead.
 fn take_batch(
     first: DriverInput,
     inputs: &mut UnboundedReceiver<DriverInput>,

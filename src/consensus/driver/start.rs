@@ -89,7 +89,8 @@ impl Start {
         self.inputs.clone()
     }
 
-    /// Starts the WAL thread, and spawns the driver on `runtime`, which should also run the peer links.
+    /// Starts the WAL thread, and spawns the driver on `runtime`. The connections to peers should
+    /// use the same runtime.
     ///
     /// # Errors
     ///
@@ -117,7 +118,8 @@ impl Start {
             self.origin.elapsed(),
         )?;
         core.keep_history(self.keeps_history);
-        // Set the wall clock now, because a member may join before the first tick, and its audit record needs a time.
+        // Set the wall clock now instead of at the first tick. A member may join before that tick,
+        // and the audit record of the join needs a timestamp.
         core.set_wall_clock(super::wall_clock_before(self.origin.elapsed()));
 
         let (wal, closed) = wal_thread::spawn(wal, inputs.clone(), metrics.clone(), self.origin)

@@ -1,7 +1,7 @@
-//! Per-thread batching of requests to the driver.
+//! Batches each thread's requests to the driver, which is the Raft event loop.
 //!
-//! The driver sleeps until it receives something, and to wake it costs a system call. A thread that serves many
-//! connections parses several requests in a row; with [`run_batcher`] they reach the driver as one input.
+//! Waking the driver costs a system call. A thread that serves many connections often parses
+//! several requests in a row, so [`run_batcher`] sends them together with a single wakeup.
 
 use std::cell::RefCell;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use tokio::sync::Notify;
 use crate::consensus::input::{DriverInput, DriverRequest, InputSender};
 
 thread_local! {
-    /// This thread's unsent requests; `None` if the thread does not batch.
+    /// The requests that this thread has buffered for the Raft driver, or `None` if the thread
+    /// sends each request directly.
     static BATCH: RefCell<Option<RequestBatch>> = const { RefCell::new(None) };
 }
 
@@ -32,8 +33,9 @@ impl RequestBatch {
     }
 }
 
-/// Batches the requests that this thread's tasks send to the driver. A batch is sent once the
-/// runnable tasks have had their turn. The future never completes, and must stay on one thread.
+/// Batches the requests that this thread's tasks send to the Raft driver. A batch is sent after the
+/// currently runnable tasks have been polled. The future never completes, and must stay on one
+/// thread.
 pub async fn run_batcher() {
     let first = Arc::new(Notify::new());
     BATCH.set(Some(RequestBatch {

@@ -15,10 +15,10 @@ use tokio::io::unix::AsyncFd;
 /// call, while keeping the earlier deadline risks only a spurious wakeup.
 const POSTPONE_EVERY: Duration = Duration::from_millis(10);
 
-/// A timer for the driver's deadline, which changes with almost every input.
+/// A timer for the Raft driver's next deadline, which changes with almost every input.
 ///
-/// It uses a timerfd. Tokio's timers fire a millisecond late, wake an idle thread several times for a distant deadline, and
-/// cost another wakeup whenever they are reset.
+/// It uses a timerfd instead of tokio's timers. Those fire a millisecond late, wake an idle thread
+/// several times for a distant deadline, and cost another wakeup whenever they are reset.
 pub(crate) struct Timer {
     /// The instant from which deadlines are measured.
     origin: Instant,
@@ -68,7 +68,7 @@ impl Timer {
             self.set = now;
         }
 
-        // Do not read the timerfd, because re-arming clears it.
+        // There is no need to read the timerfd, because re-arming it resets its expiration count.
         self.file.readable().await?.clear_ready();
         self.until = None;
         Ok(())

@@ -1,8 +1,10 @@
-//! Batched wakeups for the tasks of a client thread, with requests taking priority over watchers.
+//! Batches the wakeups of tasks on a thread that serves clients.
 //!
-//! Each cross-thread wakeup of a single-threaded runtime costs a system call, and a commit completes many requests at once.
-//! So wakeups from other threads are queued, and one task on the client thread dispatches them. An event may have thousands
-//! of watchers; they are woken in slices, between which the thread serves requests.
+//! Waking a task from another thread costs a system call, and one commit completes many requests.
+//! The wakeups are therefore queued, and a single task on the target thread dispatches them.
+//!
+//! Requests take priority over watchers. An event may have thousands of watchers, so they are woken
+//! in small groups, and the thread serves requests in between.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -13,8 +15,9 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// Base number of streams, and of long polls, to wake per event-loop iteration. It is multiplied by
-/// the previous iteration's duration in milliseconds, so that requests cannot starve watchers.
+/// The number of watchers to wake in one event-loop iteration, for each millisecond that the
+/// previous iteration took. Scaling with time keeps heavy request traffic from starving watchers.
+/// Streams and long polls are counted separately.
 const SLICE: usize = 16;
 
 /// Maximum number of watchers to wake per event-loop iteration. Long polls and streams are counted
@@ -35,7 +38,8 @@ pub(crate) enum Waiter {
     Request,
     /// A watch that waits for one event. Long polls are woken a few at a time.
     LongPoll,
-    /// A streaming watch. Streams are woken separately, because their event queues could overflow behind many long polls.
+    /// A streaming watch. Streams are woken separately from long polls, because a stream's event
+    /// queue could overflow while it waited behind many long polls.
     Stream,
 }
 
@@ -126,10 +130,10 @@ impl Wakes {
         .await
     }
 
-    /// Queues a wakeup. Returns whether the queue was empty, in which case the caller must notify
-    /// the client thread.
+    /// Queues a wakeup for `task`. Returns true if the queue was empty, in which case the caller
+    /// must notify the task's thread.
     ///
-    /// The client thread wakes the task later, so that the task's cache lines do not bounce between
+    /// That thread performs the wakeup itself, so that the task's cache lines do not bounce between
     /// cores.
     fn add(&self, waiter: Waiter, task: &Arc<Collected>) -> bool {
         let mut collected = self.lock();
@@ -144,8 +148,8 @@ impl Wakes {
     }
 }
 
-/// Returns how many streaming watchers to wake next, given that the last event-loop iteration took
-/// `turn`. The same number applies to long polls.
+/// Returns how many watchers to wake in the next batch. `turn` is the duration of the last
+/// event-loop iteration. Streaming watchers and long polls each get a batch of this size.
 fn slice_after(turn: Duration) -> usize {
     let millis = usize::try_from(turn.as_millis()).unwrap_or(usize::MAX);
     SLICE.saturating_mul(millis).clamp(SLICE, SLICE_MAX)

@@ -1,11 +1,14 @@
-//! The thread that owns the write-ahead log.
+//! The thread that owns the write-ahead log (WAL).
 //!
-//! The driver keeps running during a sync, and the writes that it queues meanwhile are merged into one record (group
-//! commit). On a full disk, a write waits for space. This is rare, because the core refuses entries that do not fit. Any
-//! other failed write or sync ends the process: the page cache may have dropped the dirty pages, so a retry is unsafe.
-//!
-//! When the log is idle or the member stops, the thread writes a *witness*: a record that proves that the records before it
-//! were synced. A write is never acknowledged if the log is no longer at its path.
+//! - The Raft driver keeps running during a sync. The writes that it queues meanwhile are merged
+//!   into one record (group commit).
+//! - On a full disk, a write waits for space. This is rare, because entries that do not fit are
+//!   refused earlier.
+//! - Any other failed write or sync ends the process. A retry is unsafe, because the page cache may
+//!   have dropped the dirty pages.
+//! - When the log is idle or the member stops, the thread appends a *witness* record, which proves
+//!   that all earlier records were synced.
+//! - No write is acknowledged after the log has been moved or deleted.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, TryRecvError, channel};
@@ -20,17 +23,18 @@ use crate::consensus::input::{DriverInput, InputSender};
 use crate::consensus::metrics::{LineLimit, Metrics, SLOW_WRITE};
 use crate::wal::{Batch, Disk, StorageError, Wal, remove_old_snapshots};
 
-/// Size in bytes at which no further queued writes are merged into one WAL record.
+/// The soft size limit of a WAL record, in bytes. Queued writes are merged into one record until it
+/// reaches this size.
 const RECORD_BYTES_MAX: usize = 4 << 20;
 
 /// The interval between two checks for space on a full disk.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The idle time after which a marker record (a witness) is appended to the WAL, as proof that the
-/// preceding entries were synced.
+/// The idle time after which a *witness* is appended to the WAL. A witness is a marker record which
+/// shows that the entries before it were synced.
 ///
-/// With the default heartbeat interval, a commit index record is written sooner. That record gives
-/// the same proof, which saves the sync of the marker.
+/// A commit index record shows the same. With the default heartbeat interval, one is written before
+/// this delay ends, so no extra sync is needed for a witness.
 const WITNESS_DELAY: Duration = Duration::from_millis(300);
 
 /// The receiver for the result of the WAL thread's final write, after the driver has ended.
@@ -149,8 +153,8 @@ fn run<D: Disk>(
     }
 }
 
-/// Appends a WAL record (the "witness") that marks the preceding entries as synced. Does nothing if
-/// they are already marked, or if the disk is full.
+/// Appends a WAL record which states that the preceding entries are synced. Does nothing if such a
+/// record already covers them, or if the disk is full.
 fn write_witness<D: Disk>(wal: &mut Wal<D>) -> Result<(), StorageError> {
     match wal.write_witness() {
         Err(StorageError::Full { .. }) => Ok(()),
@@ -158,8 +162,10 @@ fn write_witness<D: Disk>(wal: &mut Wal<D>) -> Result<(), StorageError> {
     }
 }
 
-/// Waits for the next write. Times out when it is time to check a full disk for space, or to write
-/// the record that marks the log's entries as synced (the witness).
+/// Waits for the next write. Times out when one of these tasks is due:
+///
+/// - Writing the witness, a record that marks the log's entries as synced.
+/// - Checking whether a full disk has free space again.
 fn wait<D: Disk>(
     wal: &Wal<D>,
     queue: &Receiver<WalWrite>,
@@ -204,8 +210,8 @@ impl Meter {
     }
 }
 
-/// Merges a write with those queued behind it, up to `RECORD_BYTES_MAX`. Returns the number of the last
-/// write that is included, and the merged batch.
+/// Merges a WAL write with the writes queued behind it, until the batch reaches `RECORD_BYTES_MAX`.
+/// Returns the sequence number of the last merged write, and the batch.
 pub fn gather(first: WalWrite, mut next: impl FnMut() -> Option<WalWrite>) -> (u64, Batch) {
     let WalWrite {
         mut number,
@@ -220,12 +226,13 @@ pub fn gather(first: WalWrite, mut next: impl FnMut() -> Option<WalWrite>) -> (u
     (number, batch)
 }
 
-/// Makes a batch durable. Once the log begins with a newer snapshot, older snapshot files are removed.
+/// Writes and syncs a batch. If the batch truncates the log to a new snapshot, also removes the
+/// older snapshot files.
 ///
 /// # Errors
 ///
-/// The batch could not be written or synced, see [`Wal::write`]. The write may be retried if the disk was full. After any
-/// other error, the log must not be used again.
+/// The batch could not be written or synced, see [`Wal::write`]. The write may be retried if the
+/// disk was full. After any other error, the log must not be used again.
 pub fn commit<D: Disk>(wal: &mut Wal<D>, batch: &Batch) -> Result<(), StorageError> {
     wal.write(batch, true)?;
     if let Some(meta) = batch.compact.as_ref().or(batch.reset.as_ref())

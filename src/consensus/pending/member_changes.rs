@@ -17,8 +17,8 @@ use crate::wal::Configuration;
 /// Maximum number of queued membership changes. Further changes are refused with [`Refusal::Busy`].
 const CHANGES_MAX: usize = 64;
 
-/// Maximum time for which a member that has stopped to be replaced keeps other members from
-/// stopping. A replacement takes only seconds, so after this time it is assumed to be abandoned.
+/// The maximum time for which the leader lets no other member stop while one member is being
+/// replaced. A replacement takes only seconds, so after this time it is assumed to be abandoned.
 const STOPPING_MAX: Duration = Duration::from_secs(20);
 
 /// The channel that receives the result of a membership change.
@@ -28,8 +28,8 @@ pub(crate) type ChangeResponder = oneshot::Sender<Result<(), Refusal>>;
 pub(crate) struct Changes {
     cluster: ClusterId,
     waiting: VecDeque<Waiting>,
-    /// The member that was last allowed to stop for replacement, and the time of that permission.
-    /// No other member may stop until this member is replaced or `STOPPING_MAX` has passed.
+    /// The last member that the leader allowed to stop in order to be replaced, and when. No other
+    /// member gets that permission until the replacement is done or `STOPPING_MAX` has passed.
     stopping: Option<(MemberId, Duration)>,
     proposed: Option<Proposed>,
 }
@@ -38,11 +38,13 @@ pub(crate) struct Changes {
 struct Waiting {
     change: ClusterChange,
     responder: Option<ChangeResponder>,
-    /// The time of the request. Only members heard from since then count as certainly alive.
+    /// The time at which the change was requested. When the leader checks that the change keeps a
+    /// quorum, it treats a member as certainly alive only if the member has sent a message since
+    /// this time.
     since: Duration,
 }
 
-/// The change whose entry is in the log and not applied yet.
+/// A membership change that has been appended to the Raft log, but is not applied yet.
 struct Proposed {
     id: CommandId,
     change: ClusterChange,
@@ -51,7 +53,7 @@ struct Proposed {
     index: u64,
 }
 
-/// A change that is ready to be proposed.
+/// A membership change that has been validated and encoded for the Raft log.
 pub(crate) struct Proposal {
     pub(crate) command: Bytes,
     pub(in crate::consensus) steps: Vec<Step>,
@@ -78,7 +80,8 @@ impl Changes {
         }
     }
 
-    /// Queues a change. A change that the leader itself initiates has no responder, and is skipped if already pending.
+    /// Queues a membership change. `responder` is `None` if the leader itself initiated the change;
+    /// in that case a duplicate of a pending change is dropped.
     pub(crate) fn add(
         &mut self,
         change: ClusterChange,
@@ -108,9 +111,9 @@ impl Changes {
     /// Plans the next queued membership change. Responds at once to a change that is refused or
     /// needs no log entry.
     ///
-    /// If the quorum depends on members that have sent nothing since the request, the change waits
-    /// until they respond or time out. Without this wait, a member that has just failed would count
-    /// as reachable.
+    /// A member that has just failed still looks reachable. So if a member is needed for the quorum
+    /// and has sent nothing since the change was requested, the change waits until that member
+    /// responds or times out.
     pub(crate) fn next(
         &mut self,
         store: &Store,
@@ -184,8 +187,8 @@ impl Changes {
         Next::Wait
     }
 
-    /// Returns whether a member other than `id` was recently allowed to stop in order to be
-    /// replaced, and is still part of the cluster.
+    /// Returns whether a member other than `id` is presumed to be stopping for replacement: it
+    /// recently got permission to stop, and has not left the cluster yet.
     fn is_other_stopping(
         &self,
         id: MemberId,
@@ -230,8 +233,9 @@ impl Changes {
         });
     }
 
-    /// Completes the proposed change once the log is applied up to the change's index. The change succeeds only if `id`, the
-    /// id of the applied command, matches the proposal.
+    /// Records that the entry at `index` was applied, and responds to the proposed membership
+    /// change if its index has been reached. If `id` is not the proposal's command ID, a new leader
+    /// has overwritten the entry, and the change fails.
     pub(crate) fn set_applied(&mut self, index: u64, id: Option<CommandId>) {
         let Some(proposed) = self.proposed.take_if(|proposed| proposed.index <= index) else {
             return;
@@ -285,7 +289,6 @@ fn respond(responder: Option<ChangeResponder>, result: Result<(), Refusal>) {
     }
 }
 
-/// Converts the steps of a membership change to the raft crate's configuration change.
 pub(crate) fn to_conf_change(steps: &[Step]) -> ConfChangeV2 {
     let mut change = ConfChangeV2::default();
     for step in steps {
@@ -324,7 +327,8 @@ pub(crate) fn encode(steps: &[Step], stamped: &[u8]) -> Bytes {
     out.freeze()
 }
 
-/// Decodes the output of [`encode`] into the steps and the timestamped command. Returns `None` if `entry` is malformed.
+/// Decodes a membership log entry into its Raft configuration changes and its timestamped store
+/// command. Returns `None` if `entry` is malformed.
 pub(crate) fn decode(mut entry: Bytes) -> Option<(Vec<Step>, Bytes)> {
     let count = entry.try_get_u8().ok()?;
     let mut steps = Vec::with_capacity(usize::from(count));

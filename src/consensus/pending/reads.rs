@@ -1,10 +1,12 @@
-//! Linearizable reads, by Raft's ReadIndex.
+//! Linearizable reads, using Raft's ReadIndex.
 //!
-//! Reads that arrive together share one query to the leader, and several queries may be in flight. A response confirms the
-//! reads of its query and of all earlier ones, however late it is. Each query has a new context, so that no response can
-//! confirm a read that arrived after its query was sent.
+//! Reads that arrive together share one query to the leader, and several queries may be in flight.
+//! Even a late response confirms the reads of its own query and of all earlier queries. Each query
+//! has a unique ID (its context), so a response cannot confirm reads that arrived after the query
+//! was sent.
 //!
-//! The leader batches its followers' queries with its own reads, and confirms them all with one round of heartbeats.
+//! The leader batches its followers' queries with its own reads, and confirms them all with one
+//! round of heartbeats.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -27,16 +29,18 @@ pub(crate) struct PendingReads {
     member: MemberId,
     timeout: Duration,
     retry_after: Duration,
-    /// The sequence number of the last read-index query. It makes each query's context unique.
+    /// The sequence number of the last read-index query, from which each query gets a unique
+    /// request id.
     queries: u64,
-    /// Reads that are not part of a query yet.
+    /// The reads that wait for the next read-index query to be sent.
     waiting: Vec<PendingRead>,
-    /// The read-index queries received from followers. The leader's next own query confirms them
-    /// all.
+    /// The followers' read-index queries that this leader has yet to answer. One quorum check, made
+    /// for the leader's next query, serves them all.
     waiting_followers: Followers,
     /// The pending queries, oldest first; each is dropped after `timeout`.
     in_flight: VecDeque<ReadIndexQuery>,
-    /// Whether to send a query even without reads, to measure the round trip.
+    /// Whether to send a read-index query just to measure the round-trip time, even if no reads are
+    /// waiting.
     needs_probe: bool,
     round_trip: RoundTrip,
     /// The latency of the last query that got a response.
@@ -105,7 +109,8 @@ impl PendingReads {
         self.round_trip
     }
 
-    /// Returns when the next query is due in `term`; `None` if none is needed.
+    /// Returns when to send the next read-index query, or `None` if none is needed. `term` is the
+    /// current Raft term.
     pub(crate) fn query_due_at(&self, term: u64) -> Option<Duration> {
         let has_new_requests =
             self.needs_probe || !self.waiting.is_empty() || !self.waiting_followers.is_empty();
@@ -147,8 +152,9 @@ impl PendingReads {
         Some(context)
     }
 
-    /// Marks the read-index query with this `context`, and all earlier queries, as confirmed at
-    /// commit index `index`. Returns the follower queries that were waiting for this confirmation.
+    /// Records that the read-index query `context` was confirmed with the commit index `index`.
+    /// This confirms all earlier queries too. Returns the followers' queries that can now be
+    /// answered.
     pub(crate) fn confirm(
         &mut self,
         context: &[u8],
@@ -169,7 +175,8 @@ impl PendingReads {
         followers
     }
 
-    /// Releases the reads that waited until the log is applied up to `index`.
+    /// Lets the pending reads proceed whose read index is at most `index`, the index up to which
+    /// the log is now applied.
     pub(crate) fn release(&mut self, index: u64) {
         let released = self
             .confirmed

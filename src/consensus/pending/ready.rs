@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 
 use crate::consensus::message::Message;
 
-/// The `Ready`s that are not on disk yet, in order.
+/// The batches of work from the raft crate (`Ready`) whose writes are not on disk yet, oldest
+/// first.
 #[derive(Default)]
 pub(crate) struct PendingReadies {
     pending: VecDeque<PendingReady>,
@@ -43,11 +44,10 @@ impl PendingReadies {
         writes.next().map(|ready| ready.number)
     }
 
-    /// Removes the `Ready` batches that are durable now that the writes up to `number` are synced.
-    /// With a `number` of 0, removes only the batches at the front of the queue that have nothing
-    /// to write.
+    /// Removes the leading `Ready` batches that no longer wait for the disk: those up to `number`,
+    /// which are now synced, and those with nothing to write. Pass 0 if nothing new was synced.
     ///
-    /// Returns the number of the last removed batch and the messages that may now be sent, or
+    /// Returns the number of the last removed batch, and the messages that may now be sent. Returns
     /// `None` if nothing was removed.
     pub(crate) fn take_persisted(&mut self, number: u64) -> Option<(u64, Vec<Message>)> {
         let mut reached = None;

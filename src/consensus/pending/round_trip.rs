@@ -1,15 +1,19 @@
-//! Estimates the network round trip, to distinguish network delay from load.
+//! Estimates the network round-trip time, to distinguish network delay from load.
 //!
-//! Delaying a batch saves work if disks or CPUs are the bottleneck, but only adds latency if the
-//! network is. Read-index queries reach a quorum without touching a disk, so the fastest recent
-//! query measures the network alone.
+//! Under disk or CPU load, waiting for larger batches saves work. On a slow network, it only adds
+//! latency.
+//!
+//! The estimate is the time of the fastest recent read-index query, because these queries reach a
+//! quorum without touching a disk.
 
 use std::time::Duration;
 
-/// Length of a sampling window. The estimate is the minimum over the current and the previous window.
+/// Length of a sampling window. The round-trip estimate is the fastest sample in the current and
+/// the previous window.
 const WINDOW: Duration = Duration::from_millis(500);
 
-/// Latency, as a multiple of the network round trip, above which disks or CPUs are considered the bottleneck.
+/// The saturation threshold. If the latency exceeds this many network round trips, disks or CPUs
+/// are considered the bottleneck.
 const SATURATED_ROUND_TRIPS: u32 = 4;
 
 /// Maximum time for which a batch is delayed while the previous batch is unacknowledged.

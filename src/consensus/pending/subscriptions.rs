@@ -1,8 +1,9 @@
-//! The live watches of this member. The store's [`WatcherIndex`] finds the watchers of an event; this file
-//! delivers it to them.
+//! Delivers v2 events to the open watches of this member. The store's [`WatcherIndex`] finds the
+//! watchers of each event.
 //!
-//! A long poll is unregistered as soon as its event occurs, so delivery can safely be deferred. Many long polls are served in
-//! batches, between which the driver handles other inputs.
+//! If many long polls are ready at once, they are served in batches, and the driver handles other
+//! inputs in between. The delay is safe, because a long poll is unregistered at its first event and
+//! so cannot receive a later one.
 
 use std::sync::Arc;
 
@@ -20,7 +21,8 @@ use crate::store::{Event, Interest, Store, WatcherIndex};
 /// Maximum number of past events that one history search returns. A streaming watch searches again for the rest.
 const PAST_EVENTS_MAX: usize = 1_000;
 
-/// Number of events that a live watch may lag behind before it is ended; its client resumes at the next index.
+/// Maximum number of undelivered events per watch. A watch that falls further behind is ended, and
+/// its client resumes after the last event that it received.
 const LIVE_EVENTS_MAX: usize = 1024;
 
 /// Maximum number of long polls to which an event is delivered before the driver handles other inputs.
@@ -50,8 +52,9 @@ impl Subscriptions {
         }
     }
 
-    /// Starts a watch, and returns the past events from index `since` with a queue for future events. No event can be missed
-    /// in between, because this runs on the thread that applies entries.
+    /// Starts a watch. Returns the past events from index `since`, and a queue that receives future
+    /// events. No event is lost between the two, because this function runs on the thread that
+    /// applies log entries.
     pub(crate) fn subscribe(
         &mut self,
         store: &Store,
@@ -118,7 +121,8 @@ impl Subscriptions {
         self.publish_count();
     }
 
-    /// Sends an event to the matching streams. Returns the pending delivery to the matching long polls, if there are any.
+    /// Sends an event to the matching streaming watches. Unregisters the matching long polls, and
+    /// returns them as a `Delivery` for the caller to send. Returns `None` if no long poll matches.
     fn send_to_streams(&mut self, event: Arc<Event>) -> Option<Delivery> {
         let ended = self.index.extract_matches(&event, |subscriber| {
             if !subscriber.stream {
@@ -149,8 +153,9 @@ impl Subscriptions {
         }
 
         if delivery.watchers.len() > 0 {
-            // Notify the remaining watchers later, so that they do not delay other requests. If
-            // this member stops first, their clients get the event when they resume their watches.
+            // Queue the delivery to the remaining watchers, so that other requests can run first.
+            // If this member stops before the delivery, those clients get the event when they
+            // resume their watches.
             (self.tasks)(WatchTask::Deliver(delivery));
         }
     }

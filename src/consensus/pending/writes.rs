@@ -14,8 +14,8 @@ use crate::consensus::response::{Refused, Responder};
 use crate::consensus::settings::Settings;
 use crate::store::CommandId;
 
-/// The minimum time before a follower resends an unanswered write to the leader. The actual delay
-/// is ten heartbeat intervals if that is longer, capped at a fifth of the request timeout.
+/// The base delay before a follower resends an unanswered write to the leader. The actual delay is
+/// `min(max(FORWARD_RETRY, 10 * heartbeat), request_timeout / 5)`.
 const FORWARD_RETRY: Duration = Duration::from_secs(1);
 
 /// The writes that were submitted at this member and are still waiting for their result.
@@ -36,7 +36,8 @@ struct PendingWrite {
     since: Duration,
     /// The term and time at which the write was last sent to a leader.
     sent: Option<(u64, Duration)>,
-    /// Whether there was an earlier attempt, which may be applied even if the last one failed.
+    /// Whether the write was sent more than once. If so, an earlier attempt may still be applied
+    /// even if the last attempt failed.
     sent_before: bool,
 }
 
@@ -85,8 +86,8 @@ impl PendingWrites {
             .collect()
     }
 
-    /// Returns the writes to retry, which are those not yet sent in `term`. A follower also retries writes that have had no
-    /// response for at least [`FORWARD_RETRY`].
+    /// Returns the writes that have not been sent in `term`, so that they can be retried. On a
+    /// follower, also returns the writes that have had no response for `retry_after`.
     pub(crate) fn take_retries(&mut self, term: u64, leads: bool, now: Duration) -> Vec<Forwarded> {
         let member = self.member;
         let is_due = |write: &PendingWrite| match write.sent {
@@ -132,7 +133,8 @@ impl PendingWrites {
             }
             match &pending.write.overdue {
                 Some(overdue) if pending.may_be_applied() => {
-                    // Ignore a full channel, because the caller needs only the first report.
+                    // Ignore a full channel, because the caller needs to be told of the timeout
+                    // only once.
                     let _ = overdue.try_send(pending.refusal(disk));
                     false
                 }

@@ -24,7 +24,8 @@ pub struct Condition {
 /// A validated change of the store. TTLs are relative, and become deadlines when the command is applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// Create a node or replace a file (`PUT`). A directory is never replaced.
+    /// Create a key or directory, or replace an existing key (`PUT`). An existing directory is
+    /// never replaced.
     Set {
         /// The key to create or replace.
         path: Path,
@@ -93,11 +94,11 @@ pub enum Command {
         /// Whether a directory may be removed with its content (`recursive=true`).
         recursive: bool,
     },
-    /// Remove a file if the condition holds.
+    /// Delete a key if `condition` holds. Fails for a directory.
     CompareAndDelete {
-        /// The key of the file to remove.
+        /// The key to delete. It must not be a directory.
         path: Path,
-        /// The value or index that the file must have.
+        /// The `prevValue` or `prevIndex` that the key must match.
         condition: Condition,
     },
     /// Apply several operations atomically.
@@ -106,7 +107,7 @@ pub enum Command {
     Once {
         /// The value of the client's `Idempotency-Key` header.
         key: Bytes,
-        /// The command to apply at most once.
+        /// The wrapped write, such as a `Set` or a `Transaction`.
         command: Box<Command>,
     },
     /// Apply a write only if the state under which it was authorized is unchanged. This keeps a
@@ -139,14 +140,14 @@ pub enum Command {
         /// The name to report in the error if `id` is unknown.
         name: String,
     },
-    /// Remove a member, and add the one that takes its place.
+    /// Remove one member and add another atomically, in a single log entry.
     ReplaceMember {
         /// The id of the member that leaves.
         old: MemberId,
-        /// The member that replaces `old`.
+        /// The new member. It usually has the same name as the member that leaves.
         member: Member,
     },
-    /// Set the cluster's settings: writes `/_etcd/config`.
+    /// Store the cluster's settings in the key `/_etcd/config`.
     PutSettings(Bytes),
     /// Change users and roles. They are stored outside the key tree, so the store index does not advance.
     ChangeAccess(Change),
@@ -157,10 +158,10 @@ pub enum Command {
 /// The conditions that must still hold when a write is applied, for its authorization to be valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Check {
-    /// The [`Store::access_hash`](super::Store::access_hash) under which the write was authorized.
+    /// The hash of the access rules that were in effect when the write was authorized.
     pub rules: u64,
-    /// The kind of node (file or directory) that the caller has no permission to change. The write
-    /// is refused if the command's key holds a node of that kind.
+    /// The kind of node (value or directory) that must not exist at the command's key, because the
+    /// caller has no permission to change that kind.
     pub absent: Absent,
 }
 
@@ -168,7 +169,7 @@ pub struct Check {
 /// write is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absent {
-    /// No restriction: the key may be a file, a directory or missing.
+    /// No restriction: the key may hold a value, be a directory or be missing.
     Nothing,
     /// The key must not be a directory.
     Directory,
@@ -285,7 +286,7 @@ pub struct Stamped {
 pub(crate) enum LogEntry {
     /// A command that has existed since cluster version 1.
     Command(Stamped),
-    /// An increase of the cluster version.
+    /// A command that raises the cluster version, as `etcdctl cluster-version raise` does.
     Raise {
         stamp: ClusterTime,
         id: Option<CommandId>,
@@ -339,8 +340,8 @@ pub(crate) enum LogEntry {
         member: MemberId,
         urls: Vec<String>,
     },
-    /// A command that applies or undoes a recorded change, or selects the keys whose changes the
-    /// history records.
+    /// A command for the change history. It applies a keys file, undoes a change, or sets which
+    /// prefixes the history tracks.
     History {
         stamp: ClusterTime,
         id: Option<CommandId>,
@@ -395,7 +396,8 @@ pub(crate) struct KeyRenewals {
 pub(crate) struct FleetDecision {
     /// The term in which the leader made the decision. It must equal the term of the log entry.
     pub(crate) term: u64,
-    /// The service keys that must still exist with a TTL or a lease, in either keyspace. They have no leading slash.
+    /// The announced keys that this decision relies on, without a leading slash. The decision is
+    /// rejected unless each still exists, with a TTL in v2 or a lease in v3.
     pub(crate) required_announcements: Vec<String>,
     pub(crate) update: RecordUpdate,
     /// The action to record in the audit log, if the log entry has an author.
@@ -418,6 +420,7 @@ pub(crate) struct AdminAction {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VersionRaise {
     pub(crate) version: ClusterVersion,
-    /// The members that reported support for the new version. The command fails if the cluster has any other member.
+    /// The members that reported support for the new version. The command fails if a current member
+    /// is missing from this list.
     pub(crate) members: Vec<MemberId>,
 }

@@ -29,9 +29,9 @@ impl Error {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u16)]
 pub enum Code {
-    /// The key does not exist.
+    /// The key to read, update or delete does not exist, for example because it has expired.
     KeyNotFound = 100,
-    /// The condition of a compare command did not match.
+    /// The key does not match the request's `prevValue` or `prevIndex`.
     TestFailed = 101,
     /// The node is a directory, and a file is required.
     NotFile = 102,
@@ -62,9 +62,9 @@ pub enum Code {
     /// An invalid parameter, such as a malformed boolean flag, or an `Idempotency-Key` that was
     /// used for a different request.
     InvalidField = 209,
-    /// A request whose form or key cannot be parsed.
+    /// The request's form-encoded parameters or its key cannot be parsed.
     InvalidForm = 210,
-    /// `refresh=true` with a value.
+    /// The request has `refresh=true` and also a value. A refresh may change only the TTL.
     ValueOnRefresh = 211,
     /// `refresh=true` without a TTL.
     TtlRequiredOnRefresh = 212,
@@ -77,7 +77,7 @@ pub enum Code {
     Alarm = 302,
     /// The access rules changed after the request was authorized and before it was applied.
     RulesChanged = 303,
-    /// The history does not reach back to the requested index.
+    /// A watch asked to start at an index whose events are no longer kept.
     EventIndexCleared = 401,
 }
 

@@ -6,7 +6,7 @@ use super::{ClusterTime, Path, Value};
 /// The operation that produced an event, shown as `action` in v2 responses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// The operation changed nothing, such as a read in a transaction.
+    /// An operation that changed nothing, such as a read in a transaction.
     Get,
     /// The node was created or replaced.
     Set,
@@ -18,7 +18,7 @@ pub enum Action {
     Delete,
     /// The key's value was replaced by a write whose `prevValue` or `prevIndex` condition matched.
     CompareAndSwap,
-    /// The file was removed because the condition matched.
+    /// The key was removed by a request whose `prevValue` or `prevIndex` condition matched.
     CompareAndDelete,
     /// The node was removed because its time to live ended.
     Expire,
@@ -29,7 +29,7 @@ pub enum Action {
 pub struct NodeView {
     /// The node's absolute path, shown as `key` in responses.
     pub path: Path,
-    /// The file's value; `None` for a directory or a removed node.
+    /// The key's value; `None` for a directory or a removed node.
     pub value: Option<Value>,
     /// Whether the node is, or was, a directory.
     pub directory: bool,
@@ -47,7 +47,7 @@ pub struct NodeView {
 /// A change to a v2 key or directory, as sent to the writing client and to watchers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// The kind of change.
+    /// The operation that caused the event, such as `set` or `expire`.
     pub action: Action,
     /// The node after the change. Its `modified` field is the event's index.
     pub node: NodeView,

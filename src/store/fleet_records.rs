@@ -45,7 +45,7 @@ impl Default for FleetRecords {
 }
 
 impl FleetRecords {
-    /// Returns the records of a cluster below version 6.
+    /// Returns the records in their old representation, or `None` from cluster version 6 on.
     pub(crate) fn legacy(&self) -> Option<&Records> {
         match self {
             Self::Legacy(records) => Some(records),
@@ -53,7 +53,8 @@ impl FleetRecords {
         }
     }
 
-    /// Returns the records of a cluster at version 6 or later.
+    /// Returns the records in the format of cluster version 6 and later, or `None` below that
+    /// version.
     pub(crate) fn table(&self) -> Option<&RecordTable> {
         match self {
             Self::Legacy(_) => None,
@@ -69,7 +70,7 @@ impl FleetRecords {
         }
     }
 
-    /// Returns the revision at which a drain last changed.
+    /// Returns the revision of these records at which any host's drain last changed.
     pub(crate) fn drain_revision(&self) -> u64 {
         match self {
             Self::Legacy(records) => records.drained,
@@ -106,9 +107,8 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the hosts that are out of service after a drain, have a queued reboot, or have a
-    /// service instance. A listed host can make other hosts wait, even if it shares no rollout with
-    /// them.
+    /// Lists the hosts that others may have to wait for, even without sharing a rollout. These
+    /// hosts are out of service after a drain, have a queued reboot, or run a service instance.
     pub(crate) fn list_awaited_hosts(&self) -> Vec<&String> {
         match self {
             Self::Legacy(records) => records
@@ -174,7 +174,7 @@ impl FleetRecords {
         }
     }
 
-    /// Returns the host whose failure halts a rollout now.
+    /// Returns the host whose failure halted the rollout, or `None` if the rollout is not halted.
     pub(crate) fn find_halting_host(&self, group: &Group) -> Option<&str> {
         match self {
             Self::Legacy(records) => {
@@ -185,8 +185,8 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the keys watched by the hooks that caused the rollout's current and earlier halts.
-    /// Omits the rollout's main key, `group.key`.
+    /// Lists the additional keys (other than `group.key`) of each hook that has halted the rollout,
+    /// now or earlier.
     pub(crate) fn list_halt_keys(&self, group: &Group) -> Vec<String> {
         match self {
             Self::Legacy(records) => records

@@ -24,7 +24,7 @@ impl Store {
             recursive: false,
         };
 
-        // Search backwards in windows, because the event is usually recent.
+        // Search the history backwards in chunks, because the event is usually recent.
         let dropped = self.history.dropped();
         let mut end = limit;
         while end > dropped {

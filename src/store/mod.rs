@@ -1,17 +1,23 @@
-//! The replicated store. This module does no I/O and is deterministic, so every member reaches the same state.
+//! The replicated store. This module does no I/O and is deterministic, so every member reaches the
+//! same state.
 //!
-//! A [`Stamped`] command goes into [`Store::apply`], an [`Event`] or an [`Error`] comes out. In reading
-//! order:
+//! [`Store::apply`] takes a [`Stamped`] command, and produces an [`Event`] or an [`Error`]. The
+//! submodules, in reading order:
 //!
-//! - `command`, `transaction`, `event`, `error`, `time`: inputs and outputs.
-//! - `tree`: the keys and their listings. `state`: members, permits, applied command ids, idempotency keys, alarms, counters.
-//! - `apply`: one file per kind of command. Changing how a command is applied needs a new cluster version.
-//! - `watch`: the event history, and the watchers of an event.
-//! - `mvcc`: the second keyspace, that of the v3 API.
-//! - `audit`: the history of changes with their callers, and atomic changes of prefixes.
-//! - `fleet_records`: the rollouts and drains, at any cluster version.
-//! - `recovery`: the indices and revisions after a restore.
-//! - `codec`: the encoding of commands. `image`: the encoding and the hash of the whole store. `encoding`: their primitives.
+//! - `command`, `transaction`, `event`, `error`, `time`: the input and output types.
+//! - `tree`: the v2 keys and their listings.
+//! - `state`: members, join permits, applied command ids, idempotency keys, alarms and counters.
+//! - `apply`: one file per kind of command. Changing how a command is applied needs a new cluster
+//!   version.
+//! - `watch`: the event history, and the lookup of an event's watchers.
+//! - `mvcc`: the v3 keyspace.
+//! - `audit`: the history of who changed what, and the atomic multi-key writes of `etcdctl apply`
+//!   and `undo`.
+//! - `fleet_records`: the rollouts and drains, behind one interface for all cluster versions.
+//! - `recovery`: advancing the index and the revision after a restore.
+//! - `codec`: the encoding of commands.
+//! - `image`: the encoding and the hash of the whole store.
+//! - `encoding`: the primitives that `codec` and `image` share.
 
 mod apply;
 mod audit;
@@ -110,18 +116,19 @@ pub struct Store {
 pub struct Size {
     /// The number of keys and directories.
     pub keys: usize,
-    /// The length of all keys and values, in bytes. It includes all v3 versions and leases, with a fixed cost for each.
+    /// The total size of all keys and values, in bytes. It includes old v3 versions, plus a fixed
+    /// overhead for each v3 version and lease.
     pub bytes: usize,
-    /// The number of events in the history.
+    /// The number of past v2 events that are kept for watches.
     pub events: usize,
-    /// The size of the events in the history, in bytes.
+    /// The size of the v2 events that are kept for watches, in bytes.
     pub event_bytes: usize,
     /// The lowest index at which a watch can start.
     pub oldest_index: u64,
 }
 
 impl Store {
-    /// Creates an empty store of cluster version 1, before the first command.
+    /// Creates an empty store at cluster version 1.
     pub fn new(limits: HistoryLimits) -> Self {
         Self {
             version: ClusterVersion::V1,
@@ -166,8 +173,8 @@ impl Store {
         self.wall_clock_zero
     }
 
-    /// Returns the earliest deadline of any key or directory. A [`Command::Expire`] stamped at or after it removes that
-    /// node.
+    /// Returns the earliest time at which a key or directory expires. The node is removed by a
+    /// [`Command::Expire`] with that timestamp or a later one.
     pub fn next_deadline(&self) -> Option<ClusterTime> {
         self.tree.next_deadline().map(|&(deadline, _)| deadline)
     }
@@ -190,7 +197,8 @@ impl Store {
             .map_or(&[], Vec::as_slice)
     }
 
-    /// Returns whether `id` belongs to a removed member. Such ids are never reused; about a thousand are remembered.
+    /// Returns whether `id` belongs to a removed member. Member ids are never reused. The store
+    /// remembers only about a thousand removed ids.
     pub fn is_removed(&self, id: MemberId) -> bool {
         self.applied.is_closed(id)
     }
@@ -220,9 +228,9 @@ impl Store {
         self.alarms.iter()
     }
 
-    /// Recomputes the access hash. It covers the access rules, the v3 permissions, and a count of
-    /// how often hosts have lost their rights. New enrolments are left out, because they change no
-    /// existing caller's rights.
+    /// Recomputes the hash that is used to detect permission changes. It covers the access rules,
+    /// the v3 permissions, and a counter that increases when an enrolled host loses its rights.
+    /// Enrolling a new host does not change the hash, because no existing caller is affected.
     fn update_access_hash(&mut self) {
         self.access_hash = codec::access_codec::hash_rules(&self.access);
         if let Some(grants) = self.v3.hash_grants() {
@@ -233,8 +241,8 @@ impl Store {
         }
     }
 
-    /// Returns the alarm, if any, that currently blocks commands that [store new
-    /// data](Command::needs_space).
+    /// Returns the alarm that currently blocks writes, if any. Only commands that [store new
+    /// data](Command::needs_space) are blocked.
     pub fn write_stop(&self) -> Option<Alarm> {
         self.alarms.stops_writes(self.members.entries().count())
     }
@@ -284,12 +292,14 @@ impl Store {
         }
     }
 
-    /// Returns the node at `path`. The call is cheap enough to make under a lock; list the result after releasing the lock.
+    /// Returns the node at `path`. The lookup is cheap enough to do under a lock. Listing a
+    /// directory is not, so release the lock before walking the result.
     ///
     /// # Errors
     ///
-    /// - [`Code::KeyNotFound`]: the key or one of its parents is missing; names the first missing one.
-    /// - [`Code::NotDirectory`]: one of its parents is a file; names that file.
+    /// - [`Code::KeyNotFound`]: the key or a parent is missing. The error names the first missing
+    ///   path.
+    /// - [`Code::NotDirectory`]: a parent is a file. The error names that file.
     pub fn get(&self, path: &Path) -> Result<FoundNode, Error> {
         let found = self.tree.find(path, self.index);
         self.counters.count_read(found.is_ok());
@@ -322,7 +332,8 @@ impl Store {
             .is_some_and(tree::node::Node::is_directory)
     }
 
-    /// Returns a count of the v2 events. Unlike the store index, it ignores TTL refreshes and can differ between members.
+    /// Returns a count of the v2 events. Unlike the store index, the count ignores TTL refreshes
+    /// and can differ between members.
     pub(crate) fn event_counter(&self) -> u64 {
         self.history.pushed
     }

@@ -1,7 +1,8 @@
-//! The index and revision at which a store continues after a restore or recovery.
+//! Chooses the index and revision at which a store continues after a restore or recovery.
 //!
-//! Both must exceed every number that clients have seen, including numbers issued after an earlier recovery of the same
-//! data. The data has no trace of such a recovery, so both numbers are derived from the wall clock.
+//! Both must be higher than any that clients have seen. The stored numbers cannot guarantee this,
+//! because the same backup may have been restored and written to before. The new numbers are
+//! therefore derived from the wall clock.
 
 use super::mvcc::Revision;
 use super::{History, Store, WallTime};
@@ -10,23 +11,25 @@ use super::{History, Store, WallTime};
 /// equals a month of writes at 400 per second.
 const SKIPPED: u64 = 1_000_000_000;
 
-/// The earliest plausible wall clock, in microseconds: September 2001.
+/// The earliest plausible wall-clock time, in microseconds since 1970. It falls in September 2001.
 const CLOCK_INDEX_MIN: u64 = 1_000_000_000_000_000;
 
-/// The lowest revision that Lua clients may round, because their JSON encoder writes only 14 significant digits.
+/// The lowest revision that may lose precision in Lua clients, whose JSON encoder writes only 14
+/// significant digits.
 const REVISION_ROUNDED: u64 = 100_000_000_000_000;
 
 /// The epoch for deriving revisions from wall time: the start of 2025, in Unix nanoseconds.
 const REVISION_EPOCH: u64 = 1_735_689_600_000_000_000;
 
-/// Nanoseconds of wall time per derived revision. At this rate, revisions reach [`REVISION_ROUNDED`] in 2088.
+/// The number of nanoseconds that count as one revision when a recovery derives the revision from
+/// the wall clock. At this rate, revisions reach [`REVISION_ROUNDED`] in the year 2088.
 const REVISION_NANOS: u64 = 1_000_000_000 / crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The highest value to which a recovery may raise the revision. Snapshots store revisions in 62
 /// bits, so this limit leaves room for later writes and recoveries.
 const BUMPED_MAX: u64 = 4_000_000_000_000_000_000;
 
-/// The reason why the revision cannot be bumped.
+/// The reason why a recovery cannot raise the v3 revision as requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BumpError {
     #[error("the data has no revisions, because its cluster version is below 3")]
@@ -41,13 +44,14 @@ impl Store {
         self.skip_to(WallTime::default());
     }
 
-    /// Makes the index and the revision jump ahead after a recovery, and clears the event history.
+    /// Advances the index and the revision after a recovery, and clears the event history. Hosts in
+    /// rollouts are assumed to be applying a change until they report again.
     ///
-    /// The new index is `now` in microseconds. It exceeds every earlier index, because microseconds
-    /// pass faster than writes arrive. It is also small enough to be exact as a JSON number. If the
-    /// clock is unusable, adds [`SKIPPED`] to the index instead and returns false.
+    /// The new index is `now` in microseconds. That exceeds every earlier index, because a cluster
+    /// handles fewer than one write per microsecond. It is also small enough to be exact as a JSON
+    /// number.
     ///
-    /// Hosts in rollouts are assumed to be applying a change until they report their state again.
+    /// Returns false if the clock is unusable. The index then advances by [`SKIPPED`] instead.
     pub(crate) fn skip_to(&mut self, now: WallTime) -> bool {
         let micros = now.as_nanos() / 1000;
         // Distrust an implausibly early time, because a host without a real-time clock starts near 1970.
@@ -79,9 +83,10 @@ impl Store {
 
     /// Returns the ID after which an empty audit log starts numbering its records.
     ///
-    /// Data from below cluster version 5 has no audit log. If that data was restored, the original
-    /// cluster may since have been upgraded and issued IDs, which must not be reused. The result is
-    /// therefore derived from the store index, which the recovery set to the wall time.
+    /// A backup from below cluster version 5 has no audit log, but its cluster may have started one
+    /// after the backup was taken. A restored cluster must not reuse the IDs of that log. A restore
+    /// sets the store index from the wall clock, so an ID derived from the index is high enough.
+    /// For a cluster that was never restored, the result is 0.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
         (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
     }
@@ -116,15 +121,16 @@ impl Store {
     }
 }
 
-/// Returns the revision at which to continue after recovering data whose revision is `current`. `written` is the time of the
-/// data's last write. Times are in Unix nanoseconds.
+/// Chooses the v3 revision from which a recovered store continues. `current` is the revision of the
+/// recovered data, and `written` is the time of its last write. `written` and `now` are in Unix
+/// nanoseconds.
 fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let read_clock = |time: u64| time.saturating_sub(REVISION_EPOCH) / REVISION_NANOS;
     let (by_clock, limit) = if current < REVISION_ROUNDED {
         (read_clock(now), REVISION_ROUNDED)
     } else {
-        // Derive the revision from the time in microseconds. An older release did so, which may be
-        // why `current` is this high.
+        // A revision this high may come from an older release, which used the Unix time in
+        // microseconds. Use the same formula, so that the new revision is higher still.
         (now / 1000, u64::MAX)
     };
 
@@ -132,8 +138,9 @@ fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let revision = if by_clock > current {
         by_clock
     } else {
-        // The revision is already ahead of the clock. Add an amount for the time since the last write, so that a later
-        // recovery of the same data gets a higher revision.
+        // The clock-based revision is too low, so start from `current`. Also add the time since the
+        // last write, converted to revisions, so that recovering the same data again later gives a
+        // higher revision.
         skipped.saturating_add(read_clock(now).saturating_sub(read_clock(written)))
     };
     if revision < limit { revision } else { skipped }

@@ -22,7 +22,8 @@ impl Store {
         (self.version >= ClusterVersion::V5).then_some(name)
     }
 
-    /// Checks that any `${host}` in a key range is unambiguous, and that the current cluster version supports the variable.
+    /// Checks any `${host}` in a key range. The cluster version must support the variable, and the
+    /// range must not give a host named `w1` the keys of `w10`.
     pub(crate) fn check_range(&self, range: &KeyRange) -> Result<(), Refusal> {
         if !range.mentions_host() {
             Ok(())
@@ -35,7 +36,8 @@ impl Store {
         }
     }
 
-    /// Checks the use of `${host}` in each v2 path pattern, as [`Store::check_range`] does for a key range.
+    /// Fails if any v2 path pattern in `paths` uses `${host}` invalidly. The rules are those of
+    /// [`Store::check_range`].
     pub(crate) fn check_paths(&self, paths: &Permissions) -> Result<(), Refusal> {
         (paths.patterns()).try_for_each(|pattern| self.check_range(&KeyRange::of_pattern(pattern)))
     }

@@ -21,7 +21,8 @@ pub struct Transaction {
     pub otherwise: Vec<Operation>,
 }
 
-/// A condition on a key.
+/// A condition on one key. A transaction's conditions together select which of its two branches
+/// runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
     /// The key to test. It need not exist.
@@ -33,7 +34,7 @@ pub struct Comparison {
 /// The predicate of a comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Test {
-    /// The key is a file with this value.
+    /// The key has exactly this value. A directory never matches.
     Value(Bytes),
     /// The key exists and has this modifiedIndex.
     Index(u64),
@@ -46,7 +47,7 @@ pub enum Test {
 pub enum Operation {
     /// Read a key. A directory is returned without its children.
     Get(Path),
-    /// Create a node or replace a file, as [`Command::Set`](super::Command::Set) does.
+    /// Create a node or overwrite a key's value, as [`Command::Set`](super::Command::Set) does.
     Set {
         /// The key to create or replace.
         path: Path,
@@ -137,7 +138,7 @@ impl Outcome {
         }
     }
 
-    /// Returns the event of a single change; none for a transaction.
+    /// Returns the event of a single-key command, or `None` for a transaction.
     pub fn event(&self) -> Option<&Arc<Event>> {
         match self {
             Self::Event(event) => Some(event),

@@ -31,16 +31,17 @@ impl Store {
         }))
     }
 
-    /// Atomically changes the v2 access rules and the matching v3 ranges. Returns whether a user or role was created.
+    /// Applies a change to users or roles, and atomically mirrors any changed v2 permissions to the
+    /// role's v3 key ranges. Returns whether a user or role was created.
     pub(crate) fn change_rules_and_ranges(&mut self, change: &Change) -> Result<bool, Refusal> {
         let Some((role, ranges)) = self.find_range_changes(change) else {
             return self.change_rules(change);
         };
 
         let mut changed = self.clone();
-        // If the role's v2 paths already reflect the change, update only its v3 ranges. Release
-        // 0.2.0 did not update the ranges, so they may still be missing when an operator repeats a
-        // change.
+        // If the role's v2 paths already reflect the change, update only its v3 ranges. This lets
+        // an operator repeat a change to repair a role from release 0.2.0, which updated only the
+        // paths.
         let created = !self.access.has_paths_of(change) && changed.change_rules(change)?;
         (changed.set_permissions(role, ranges)).map_err(|_| Refusal::TooMany)?;
         *self = changed;

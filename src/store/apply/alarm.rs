@@ -21,7 +21,8 @@ impl Store {
             return alarm.reason().to_owned();
         }
 
-        // Give the percentage relative to the store's size. The quota is a per-member setting that the store does not know.
+        // Report the old versions as a percentage of the store's size, not of the quota. The store
+        // does not know the quota, which is a per-member setting.
         format!(
             "{}, and {} % of it are old v3 versions: run 'etcdctl v3 compact {}', and delete keys if that is not enough",
             alarm.reason(),

@@ -46,7 +46,7 @@ impl Store {
         })
     }
 
-    /// Removes a file if the condition matches.
+    /// Deletes the key at `path` if it matches `condition`. Fails for a directory.
     pub(super) fn compare_and_delete(
         &mut self,
         path: &Path,
@@ -62,7 +62,7 @@ impl Store {
         matching.map(|node| self.remove_node(Action::CompareAndDelete, path, &node))
     }
 
-    /// Returns the file at `path`, if the condition matches.
+    /// Returns the file at `path`. Fails if the file is missing or does not satisfy `condition`.
     pub(super) fn matching(&self, path: &Path, condition: &Condition) -> Result<Node, Error> {
         let node = self.tree.find(path, self.index)?;
         let Some(value) = &node.value else {

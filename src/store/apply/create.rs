@@ -12,7 +12,7 @@ use crate::store::tree::node::Node;
 /// key. This bounds the cost of one creation.
 const NAMES_TRIED: usize = 100;
 
-/// The action to take if a file already exists at the key being created.
+/// The action to take if the key being created already has a value.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Existing {
     Replace,
@@ -33,8 +33,9 @@ impl Store {
         result
     }
 
-    /// Creates a node named after the next index, zero-padded so that names sort in creation order. If that name is taken,
-    /// uses a higher number.
+    /// Creates an in-order (`POST`) key in `directory`. Its name is the next store index,
+    /// zero-padded so that names sort in creation order. If that name is taken, uses a higher
+    /// number.
     pub(super) fn create_in_order(
         &mut self,
         directory: &Path,
@@ -85,9 +86,9 @@ impl Store {
         })
     }
 
-    /// Returns an unused path for the next in-order key of `directory`. The name normally comes
-    /// from the store index. That name may be taken if a client created it explicitly, or if the
-    /// directory was copied from another cluster.
+    /// Returns an unused path for the next in-order key (`POST`) of `directory`. The name is
+    /// normally the next store index. A higher number is used if that name is taken, for example in
+    /// a directory copied from another cluster.
     fn next_in_order(&self, directory: &Path) -> Result<Path, Error> {
         let path = |number| {
             let path = directory.child(&name_in_order(number));
@@ -98,8 +99,8 @@ impl Store {
             })
         };
 
-        // If the highest existing name exceeds the store index, as in an imported queue, continue from that name so that
-        // the new key sorts last.
+        // In-order keys have numbers as names. If the highest number exceeds the store index, as in
+        // an imported queue, count on from that number so that the new key sorts last.
         if self.version >= ClusterVersion::V2
             && let Some(last) = self.last_in_order(directory)
             && (self.index..u64::MAX).contains(&last)

@@ -1,4 +1,5 @@
-//! Commands that change enrolled hosts, and that set up the initial access rules of a cluster with managed TLS.
+//! Applies the commands that change enrolled hosts. Also sets up the initial access rules of a
+//! cluster with managed TLS.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -76,8 +77,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns whether managed TLS has enabled access control (through [`HostChange::Secure`]), and
-    /// access control is still on.
+    /// Returns whether access control is on, and was set up by managed TLS (see
+    /// [`HostChange::Secure`]).
     pub(crate) fn is_secured(&self) -> bool {
         self.hosts.is_managed && self.access.enabled
     }

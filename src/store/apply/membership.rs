@@ -12,8 +12,8 @@ use crate::store::state::counters::Counter;
 use crate::store::state::members::Entry;
 use crate::store::tree::reserved::{CONFIG, MACHINES};
 
-/// The bytes to percent-encode when a member's URLs are stored in `/_etcd/machines/NAME`, as
-/// clients of etcd 0.4 expect.
+/// The bytes to percent-encode in the URLs stored at `/_etcd/machines/NAME`. Clients of etcd 0.4
+/// expect this encoding.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
@@ -21,9 +21,10 @@ const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'~');
 
 impl Store {
-    /// Adds or updates a member, and writes the key named after it below `/_etcd`. After a rename,
-    /// the old key is removed in a separate event. If another member had the same name, its key is
-    /// overwritten.
+    /// Adds or updates a member, and writes its addresses to `/_etcd/machines/<name>`. This
+    /// overwrites the key of any other member with the same name.
+    ///
+    /// If the member was renamed, its old key is removed in a separate event.
     pub(super) fn put_member(
         &mut self,
         member: &Member,
@@ -108,7 +109,8 @@ impl Store {
         self.write(&path, settings.clone())
     }
 
-    /// Removes a member's key below `/_etcd/machines`, unless another member with the same name has overwritten it.
+    /// Removes a member's key below `/_etcd/machines`. Keeps the key if another member with the
+    /// same name has since overwritten it.
     fn remove_member_key(&mut self, entry: &Entry) -> Result<Option<Event>, Error> {
         let path = self.member_key(&entry.member.name)?;
         let key = self

@@ -34,13 +34,15 @@ impl Store {
     /// Applies the next log entry: advances the clock to its timestamp (never backwards), and
     /// executes its command.
     ///
-    /// Appends the resulting events in order to the history, and to `events` for delivery to
-    /// watchers. Returns the response to the command, or `None` for:
+    /// The resulting events are added to the history, and appended to `events` for delivery to
+    /// watchers.
     ///
-    /// - [`Command::Expire`], [`Command::Tick`] and [`Command::SetWallClock`];
-    /// - a [`Command::RemoveMember`] that deletes no key, because another member has taken the key
-    ///   over or the host never joined;
-    /// - a command that is skipped because its id was already applied.
+    /// Returns the command's response, or `None` for:
+    ///
+    /// - [`Command::Expire`], [`Command::Tick`] and [`Command::SetWallClock`].
+    /// - A [`Command::RemoveMember`] for a member that has no key of its own below
+    ///   `/_etcd/machines`.
+    /// - A duplicate of a command that was already applied.
     ///
     /// # Errors
     ///
@@ -79,7 +81,8 @@ impl Store {
         }
     }
 
-    /// Executes a command after checking its authorization, reserved keys, idempotency key and alarms.
+    /// Executes a command, after checking the caller's permissions, writes to reserved keys, the
+    /// idempotency cache and active alarms.
     pub(super) fn apply_command(
         &mut self,
         mut command: &Command,
@@ -220,8 +223,9 @@ impl Store {
         self.applied.contains(id)
     }
 
-    /// Returns whether `command` is still authorized now that it is applied. The access rules must
-    /// be unchanged, and the key must not hold the kind of node that `check.absent` rules out.
+    /// Returns whether the authorization that `command` got before it was proposed is still valid.
+    /// The access rules must be unchanged, and the precondition `check.absent` must hold, such as
+    /// that the key is not a directory.
     fn still_allows(&self, check: Check, command: &Command) -> bool {
         let node = || command.path().and_then(|path| self.tree.get(path));
         let is_absent = match check.absent {

@@ -1,5 +1,8 @@
-//! Manages join permits, which allow hosts to become members, and the learners that await promotion
-//! by an operator. Also tracks whether the cluster was formed from etcd 3's options or data.
+//! Manages three parts of the membership state:
+//!
+//! - Join permits, which allow hosts to become members.
+//! - Learners that wait for an operator to promote them.
+//! - Whether the cluster was formed from etcd 3's options or data.
 
 use crate::cluster::reconfiguration::ListedMember;
 use crate::cluster::{ClusterVersion, Member, MemberId, Permit, PermitChange};
@@ -24,8 +27,8 @@ impl Store {
     }
 
     /// Drops all join permits (member IDs reserved for hosts that have yet to join), so that a
-    /// one-member cluster can start from this data. The result of [`Store::is_etcd3`] does not
-    /// change.
+    /// one-member cluster can start from this data. Keeps the record of whether the cluster came
+    /// from etcd 3.
     pub(crate) fn drop_permits(&mut self) {
         let is_marked = self.is_etcd3();
         self.permits = Permits::default();
@@ -73,7 +76,6 @@ impl Store {
         self.members.get(id).map(|entry| &entry.member)
     }
 
-    /// Returns the join permit that was issued for the member `id`, if any.
     pub(crate) fn permit(&self, id: MemberId) -> Option<&Permit> {
         self.permits.by_id.get(&id)
     }
@@ -89,7 +91,8 @@ impl Store {
             .filter(|permit| self.member(permit.id).is_none())
     }
 
-    /// Lists the members together with the hosts that have an unused join permit, ordered by id.
+    /// Lists the members, and the hosts that are permitted to join but have not joined yet. The
+    /// list is ordered by id.
     pub(crate) fn listed_members(&self) -> Vec<ListedMember> {
         let list = |id, name: &str, peer_urls| ListedMember {
             id,
@@ -123,8 +126,8 @@ impl Store {
         match change {
             PermitChange::Put(permit) => {
                 let before = self.permits.by_id.insert(permit.id, permit.clone());
-                // Record that no initial voter is missing any more. A new join permit implies this,
-                // because the leader issues none until then.
+                // The leader issues new join permits only when no initial voter is missing. A new
+                // permit therefore shows that the cluster is fully formed.
                 if before.is_none() && self.permits.origin == Origin::Etcd3Incomplete {
                     self.permits.origin = Origin::Etcd3;
                 }
@@ -142,8 +145,8 @@ impl Store {
         }
     }
 
-    /// Marks a cluster that was started from etcd 3's options or data as formed, once a majority of
-    /// its initial voters has joined.
+    /// Ends the cluster's forming phase once a majority of its initial voters has joined. Only
+    /// clusters started from etcd 3's options or data have this phase.
     fn update_origin(&mut self) {
         let is_voter = |id| self.permit(id).is_none() && !self.stays_learner(id);
         let joined = self.members().filter(|member| is_voter(member.id)).count();

@@ -51,9 +51,9 @@ impl Store {
         self.version >= ClusterVersion::V6
     }
 
-    /// Applies `change` to a copy of the rollout and drain records, and returns the copy and the
-    /// verdict on the change. Always fails from cluster version 6 on, where the leader decides
-    /// these changes instead of the store.
+    /// Applies `change` to a copy of the rollout and drain records. Returns the copy, and whether
+    /// the change was accepted. Always fails from cluster version 6 on, where only the leader
+    /// decides such changes.
     pub(crate) fn try_record_change(&self, change: &Change) -> Result<(Records, Verdict), Refusal> {
         self.check_records()?;
         let mut records = self.records.legacy().ok_or(Refusal::Unsupported)?.clone();
@@ -75,7 +75,8 @@ impl Store {
         announcements.map(|announcement| announcement.key).collect()
     }
 
-    /// Lists the same keys as [`Store::list_announced`], with their deadlines.
+    /// Lists the v2 and v3 keys below `directory` that have a TTL or a lease, with their expiry
+    /// deadlines.
     pub(crate) fn list_announcements(&self, directory: &str) -> Vec<Announcement> {
         let absolute = format!("/{directory}");
         let mut keys = Vec::new();
@@ -148,8 +149,8 @@ impl Store {
             && self.has_coordinator()
             && decision.update.revision == self.records.revision();
 
-        // Check all other conditions before the undo, because the undo and the record update must happen together or not
-        // at all.
+        // Run the automatic undo only after the other checks have passed. It changes keys, so the
+        // update of the rollout records must not fail afterwards.
         if is_current
             && has_announcements
             && decision
@@ -163,8 +164,9 @@ impl Store {
         Err(self.refuse_record_entry())
     }
 
-    /// Applies a change of the rollout and drain records without advancing the store index. The result tells only whether
-    /// the change was accepted.
+    /// Applies a change to the rollout and drain records, without advancing the store index.
+    /// Returns `Ok` if the change was accepted. Neither the event nor the error carries any
+    /// details.
     pub(super) fn apply_record_change(&mut self, change: &Change) -> Result<Event, Error> {
         if let Ok((records, verdict)) = self.try_record_change(change) {
             self.records = FleetRecords::Legacy(records);

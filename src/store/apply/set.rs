@@ -7,7 +7,8 @@ use super::create::Existing;
 use crate::store::state::counters::Counter;
 
 impl Store {
-    /// Creates a node, or replaces a file.
+    /// Creates a key or directory at `path`. Replaces an existing key there, but not an existing
+    /// directory.
     pub(super) fn set(
         &mut self,
         path: &Path,

@@ -9,8 +9,9 @@ use crate::store::watch::history;
 /// Maximum total size of a transaction's results, in bytes. A transaction that exceeds it fails and changes nothing.
 const RESULTS_BYTES_MAX: usize = 32 << 20;
 
-/// Maximum number of nodes that a transaction's recursive deletes may remove. A failed transaction is rolled back, so
-/// without this limit a client could repeat the same expensive delete indefinitely.
+/// The maximum number of nodes that one transaction may delete recursively. Without a limit, a
+/// client could repeat an expensive delete indefinitely, by making the transaction fail and roll
+/// back each time.
 const REMOVED_MAX: usize = 1_000;
 
 impl Store {

@@ -33,8 +33,8 @@ impl Store {
         updated
     }
 
-    /// Sets a node's TTL and keeps its value, without publishing an event. The refresh is reported and counted as an
-    /// update, or as a compare-and-swap if it has a condition.
+    /// Sets a node's TTL and keeps its value, without notifying watchers. The response and the
+    /// statistics treat this as an update, or as a compare-and-swap if `condition` is not empty.
     pub(super) fn refresh(
         &mut self,
         path: &Path,

@@ -93,7 +93,8 @@ impl Store {
         true
     }
 
-    /// Lists the key change records whose ID is greater than `after`, newest first.
+    /// Lists the audit records of key changes, newest first. Stops at the record with ID `after`,
+    /// which is excluded.
     pub(super) fn list_key_records(&self, after: u64) -> impl Iterator<Item = AuditRecord> {
         self.key_queue()
             .take_while(move |(id, _)| *id > after)
@@ -113,8 +114,9 @@ impl Store {
         let author = undone.undo_as.ok_or(ChangeRefusal::UndoDenied(id))?;
         let request = UndoRequest {
             id,
-            // Allow the undo to empty a prefix. This is safe, because hosts that have not applied the change already run
-            // with that prefix empty.
+            // Allow the undo to remove all keys of a prefix. This is safe, because the prefix was
+            // empty before the change, and hosts that have not applied the change still run that
+            // way.
             force: true,
             message: String::from("automatic undo after a failure"),
         };
@@ -149,8 +151,8 @@ impl Store {
         false
     }
 
-    /// Returns whether an event after the index `after` removed a v2 key that had no TTL and
-    /// satisfies `is_wanted`.
+    /// Returns whether a v2 key at or below `root` was removed after the index `after`. Considers
+    /// only keys that had no TTL and that satisfy `is_wanted`.
     fn has_removed_node(&self, root: Path, after: u64, is_wanted: &dyn Fn(&[u8]) -> bool) -> bool {
         let is_wanted_removal = |event: &Event| {
             let Some(before) = event
@@ -190,7 +192,8 @@ fn to_change(record: AuditRecord) -> KeyChange {
     };
     let digest = |value: &Option<ByteString>| value.as_ref().map(|value| hash::bytes(value));
 
-    // Leave out a key that has only gained or lost a TTL, because hooks see no change in it.
+    // Skip a key whose only change is a TTL being added or removed, because hooks do not see that
+    // change.
     let keys = record
         .keys
         .iter()

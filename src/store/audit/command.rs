@@ -3,8 +3,11 @@
 use crate::access::Principal;
 use crate::fleet::history::{ApplyRequest, TrackedPrefix, UndoRequest};
 
-/// A Raft log command that applies keys, undoes a change, or sets which prefixes the history
-/// tracks. It is planned and authorized again when the entry is applied.
+/// A Raft log command that writes the keys of `etcdctl apply`, undoes a change, or sets which
+/// prefixes the history tracks.
+///
+/// The store recomputes the command's key changes and rechecks its permissions when it executes the
+/// log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HistoryCommand {
     /// The idempotency token. It is unique to a request, and stays the same when the request is

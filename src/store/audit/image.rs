@@ -1,4 +1,4 @@
-//! The encoding of the audit log in a snapshot image, and the log's hash.
+//! Encodes the audit log for snapshots, and computes the audit log's hash.
 
 use bytes::Bytes;
 
@@ -20,9 +20,9 @@ impl AuditLog {
             let head = hash::bytes(&encode_head(self));
             let records = hash::numbers([head, keys, administration, routine]);
 
-            // Include `proofs`, the records of which values have an authenticated author, only if
-            // there are any. This keeps the hash compatible with cluster version 5, which has no
-            // such records.
+            // Leave `proofs` out of the hash while it is empty, so that the hash matches that of
+            // cluster version 5, which lacks the field. `proofs` records which values have an
+            // authenticated author.
             match self.proofs.each_ref().map(Proofs::hash) {
                 [None, None] => records,
                 [v2, v3] => hash::numbers([records, v2.unwrap_or(0), v3.unwrap_or(0)]),
@@ -140,7 +140,8 @@ impl AuditLog {
     }
 }
 
-/// Encodes the last ID, the known prefixes and the results of recent commands.
+/// Encodes the audit log's header: the last record ID, the per-prefix settings, and the results of
+/// recent commands.
 fn encode_head(log: &AuditLog) -> Bytes {
     let mut encoded = vec![HEAD];
     let out = &mut encoded;
@@ -169,7 +170,8 @@ fn encode_head(log: &AuditLog) -> Bytes {
         }
     }
 
-    // Write the secret prefixes only if there are any, so that the format stays the same below cluster version 6.
+    // Omit the section of secret prefixes if it is empty. It is always empty below cluster version
+    // 6, so those clusters keep their snapshot format.
     let has_secrets = log
         .head
         .prefixes

@@ -54,8 +54,8 @@ impl StoredKey {
     }
 }
 
-/// Returns the diff between two versions of a key, or `None` if its permanent value is unchanged.
-/// For this test, a version with a TTL or lease counts as absent.
+/// Returns the diff between two versions of a key, or `None` if their values are equal. In that
+/// comparison, a version with a TTL or a lease counts as a missing key.
 pub(super) fn compare(
     key: ByteString,
     before: Option<StoredKey>,
@@ -112,7 +112,8 @@ impl KeyRights<'_> {
                     && self.permits_prefix(Permission::Write, prefix)
             }
             (Self::V3(rights), _) => rights.permits(permission, &to_range(prefix)),
-            // Probe with a name that no real key has (NUL), so that only a pattern for the whole prefix can match.
+            // Check access to a made-up key below the prefix, named NUL. No real key has that name,
+            // so only a permission for the whole prefix can match it.
             (Self::Nothing | Self::V2(..), _) => {
                 self.permits_key(permission, format!("{prefix}/\0").as_bytes())
             }

@@ -1,4 +1,5 @@
-//! Holds the audit log's records and tracked prefixes, and evicts old records to bound its size.
+//! Stores the audit log: its records, and the key prefixes whose changes it records. Old records
+//! are evicted to bound the log's size.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use crate::store::{CommandId, Store};
 /// Maximum number of records kept per [`RecordClass`].
 pub(super) const RECORDS_MAX: usize = 10_000;
 
-/// Maximum number of tracked prefixes per keyspace. The same limit applies to the entries in `KnownPrefixes::owners`.
+/// Maximum number of prefixes per keyspace whose changes are recorded in the history. Also the
+/// maximum number of entries in `KnownPrefixes::owners`.
 pub(super) const PREFIXES_MAX: usize = 4096;
 
 /// Number of recent commands whose results are kept, so that a retried command is not applied
@@ -55,14 +57,14 @@ pub(super) struct KnownPrefixes {
 /// The state that only a [`HistoryCommand`](super::HistoryCommand) changes.
 #[derive(Clone, Default)]
 pub(super) struct AuditHead {
-    /// The tracked prefixes, secret prefixes and prefix owners of each keyspace, indexed by
-    /// [`Api`].
+    /// For each keyspace, indexed by [`Api`]: which prefixes are audited, which are secret, and
+    /// which applied file manages each.
     pub(super) prefixes: [KnownPrefixes; 2],
     /// The idempotency tokens and results of recent commands, oldest first.
     pub(super) results: Vector<([u64; 2], AppliedChange)>,
 }
 
-/// The audit log. A clone is cheap.
+/// The replicated history of who changed keys and cluster settings. A clone is cheap.
 #[derive(Clone, Default)]
 pub(in crate::store) struct AuditLog {
     pub(super) last_id: u64,
@@ -164,14 +166,16 @@ impl AuditLog {
 }
 
 impl KnownPrefixes {
-    /// Returns the name of the file that `etcdctl apply` last applied to the prefix of `key`.
-    /// Returns `None` if the key's last write, at index `modified`, came after that apply.
+    /// Returns the name of the keys file that `etcdctl apply` last applied to a prefix containing
+    /// `key`. Returns `None` if the key was written again afterwards. `modified` is the index of
+    /// the key's last write.
     pub(super) fn find_file(&self, key: &str, modified: u64) -> Option<&str> {
         let owner = list_ancestors(key).find_map(|prefix| self.owners.get(prefix))?;
         (modified <= owner.index).then_some(owner.file.as_str())
     }
 
-    /// Records a keys file as the owner of all keys below `prefixes`. Evicts the oldest owners beyond [`PREFIXES_MAX`].
+    /// Records which `etcdctl apply` file manages the keys below `prefixes`. If more than
+    /// [`PREFIXES_MAX`] prefixes then have an owner, drops the oldest entries.
     pub(super) fn set_owner(&mut self, prefixes: &[String], owner: &PrefixOwner) {
         for prefix in prefixes {
             self.remove_owners(prefix);
@@ -186,8 +190,8 @@ impl KnownPrefixes {
     }
 
     fn remove_owners(&mut self, prefix: &str) {
-        // Select exactly the prefixes below `prefix`. The range ends at the character `0`, because
-        // that follows `/` in ASCII.
+        // Select the entries that start with `<prefix>/`. The range ends at `<prefix>0`, because
+        // `0` follows `/` in ASCII.
         let within = (self.owners).range(format!("{prefix}/")..format!("{prefix}0"));
         let within: Vec<String> = within.map(|(inner, _)| inner.clone()).collect();
         for inner in within.iter().map(String::as_str).chain([prefix]) {
@@ -202,12 +206,12 @@ impl Store {
         self.audit.last_id
     }
 
-    /// Returns the total size of the audit records, in bytes.
     pub(crate) fn count_audit_bytes(&self) -> usize {
         self.audit.queues.iter().map(|queue| queue.bytes).sum()
     }
 
-    /// Assigns the next ID and the current index or revision to a record, and appends it. Returns the ID.
+    /// Appends a record to the audit log, and returns its new ID. Stamps the record with the
+    /// current index or revision.
     pub(super) fn append_record(&mut self, mut record: AuditRecord) -> u64 {
         if !self.audit.is_used() {
             self.audit.last_id = self.count_ids_before_recovery();
@@ -217,8 +221,8 @@ impl Store {
         record.id = self.audit.last_id;
         record.index = self.position_in(record.api);
         if !self.has_coordinator() {
-            // Omit `since` below cluster version 6, because members running 0.3.0 lack the field
-            // and all members must encode the record identically.
+            // Omit `since` below cluster version 6, which introduced the coordinator. Members
+            // running 0.3.0 lack the field, and all members must encode the record identically.
             record.since = None;
         }
 

@@ -1,12 +1,20 @@
-//! The audit log (shown to users as the history) and atomic changes of prefixes. Both exist for the v2 and v3 keyspaces from
-//! cluster version 5 on. Changing a rule or a limit here needs a new cluster version.
+//! The audit log (shown to users as the history), and the atomic `apply` and `undo` commands. They
+//! work on both keyspaces from cluster version 5 on. Changing a rule or a limit here needs a new
+//! cluster version.
 //!
-//! - `record`, `log`: the records and their limits. `prefixes`: sets of prefixes. `keys`: a common view of both keyspaces.
+//! - `record`, `log`: the audit records and their limits.
+//! - `prefixes`: sets of key prefixes.
+//! - `keys`: a common interface to both keyspaces.
 //! - `writes`, `administration`: recording ordinary writes and administrative actions.
-//! - `command`: apply and undo commands. `plan`: computing and checking their diff. `order`: executing them.
-//! - `preview`: the diff as users see it. `changes`: the rollout coordinator's view of the records, and automatic undo.
-//! - `proofs`: tracking which values have an authenticated author. `hook_keys`: reporting this to hosts for their hooks.
-//! - `query`: reading the records that a caller may see. `codec`, `image`: the encodings.
+//! - `command`: the apply and undo commands.
+//! - `plan`: computing and checking a command's diff.
+//! - `order`: executing a command.
+//! - `preview`: the diff as users see it.
+//! - `changes`: the queries and the automatic undo that rollouts use.
+//! - `proofs`: tracking which values have an authenticated author.
+//! - `hook_keys`: reading hook definitions, and whether their author was authenticated.
+//! - `query`: reading the records that a caller may see.
+//! - `codec`, `image`: the encodings for the Raft log and for snapshots.
 
 mod administration;
 mod changes;

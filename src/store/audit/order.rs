@@ -1,5 +1,5 @@
-//! Executes a [`HistoryCommand`]: applies a keys file, undoes a change, or starts or stops tracking
-//! a prefix.
+//! Executes a [`HistoryCommand`]: applies a keys file, undoes a change, or starts or stops
+//! recording the changes below a prefix.
 
 use std::sync::Arc;
 
@@ -56,8 +56,9 @@ impl Store {
         }
     }
 
-    /// Executes an apply, undo, track or untrack command. Does nothing if the command was already
-    /// executed or is refused. After a success, [`Store::find_order_result`] returns the result.
+    /// Executes a command that applies a keys file, undoes a change, or starts or stops recording
+    /// the history of a prefix. Does nothing if the command was already executed or is refused.
+    /// After a success, [`Store::find_order_result`] returns the result.
     pub(in crate::store) fn apply_order(
         &mut self,
         command: &HistoryCommand,
@@ -117,8 +118,8 @@ impl Store {
         self.audit.keep_result(command.token, result);
     }
 
-    /// Writes the keys of a planned change. First notes in `record` the current index or revision,
-    /// and which of the old values had an authenticated author.
+    /// Writes the keys of a planned change. Also saves the state from before the write in `record`:
+    /// the index or revision, and which values had been written by an authenticated user.
     pub(super) fn write_keys(
         &mut self,
         record: &mut AuditRecord,
@@ -248,7 +249,8 @@ impl Store {
         Ok(())
     }
 
-    /// Fails if an alarm blocks the change. As for other writes, the quota alarm allows v2 changes that do not grow the data.
+    /// Fails if an alarm blocks the change. The quota alarm does not block a v2 change that leaves
+    /// the data the same size or smaller.
     pub(super) fn check_space_for(&self, record: &AuditRecord) -> Result<(), ChangeRefusal> {
         let mut before = 0;
         let mut after = 0;
@@ -265,7 +267,8 @@ impl Store {
         }
     }
 
-    /// Writes the v2 keys of a change, and removes the directories below its prefixes that it has emptied.
+    /// Writes the v2 keys of a change. Also removes any directory below the change's prefixes that
+    /// becomes empty as a result.
     fn change_tree(&mut self, record: &AuditRecord, events: &mut Vec<Arc<Event>>) {
         let mut execute = |store: &mut Self, command: Command| {
             let result = store.execute(&command, events);

@@ -18,10 +18,12 @@ use crate::store::encoding::hash;
 use crate::store::tree::reserved;
 use crate::store::{Path, Store};
 
-/// Maximum number of keys and directories that one change compares or restores, since that work delays Raft heartbeats.
+/// The maximum number of keys and directories that one `apply` or `undo` may compare or restore.
+/// The work is limited because it delays Raft heartbeats.
 const COMPARED_MAX: usize = 50_000;
 
-/// Maximum number of hook prefixes in one change, since each key is compared with all of them.
+/// Maximum number of hook definition prefixes that one `etcdctl apply` may list. It bounds the
+/// work, because each key is compared with every prefix.
 const HOOK_PREFIXES_MAX: usize = 1024;
 
 const PREFIX_BYTES_MAX: usize = 1024;
@@ -113,12 +115,11 @@ impl Store {
         })
     }
 
-    /// Plans to rewrite a hook's definition with its unchanged value, so that `caller` is recorded
-    /// as its authenticated author. Returns `None` if any of these holds:
+    /// Plans a write that leaves a hook definition unchanged, but records `caller` as its
+    /// authenticated author. Hosts run only hooks that have such an author.
     ///
-    /// - `key` defines no hook.
-    /// - The definition already has an authenticated author.
-    /// - `caller` cannot be recorded as an authenticated author.
+    /// Returns `None` if `key` defines no hook, if it already has an authenticated author, or if
+    /// `caller` does not qualify as one.
     fn plan_rewrite(
         &self,
         caller: &Principal,
@@ -160,11 +161,11 @@ impl Store {
                 let restored = diff.before.as_ref().map(StoredKey::from_value);
                 match compare(diff.key.clone(), current, restored) {
                     Some(inverse) => keys.push(inverse),
-                    // Report a conflict, because the key to remove has since been given a TTL or a lease.
+                    // The undo would remove this key, but the key has gained a TTL or a lease since
+                    // it was created. Report that as a conflict.
                     None if diff.before.is_none() => changed.push(diff.key),
-                    // Write the key although its value stays the same. The original change only
-                    // marked the value as written by an authenticated author, and this write
-                    // removes that mark.
+                    // The change being undone rewrote the same value, only to record an
+                    // authenticated author for it. Write the value once more to clear that record.
                     None if diff.is_rewrite() => keys.push(diff),
                     None => {}
                 }
@@ -233,8 +234,8 @@ impl Store {
         }
     }
 
-    /// Returns the key prefixes that an audit record names. If it names none, returns all prefixes
-    /// whose changes the history records.
+    /// Returns the key prefixes that the change in `record` covers. If the record lists none,
+    /// returns all prefixes that the audit log tracks.
     pub(super) fn find_prefixes(&self, record: &AuditRecord) -> PrefixSet {
         if record.prefixes.is_empty() {
             return self.audit.tracked(record.api).clone();
@@ -335,7 +336,7 @@ fn parse_exactly(key: &str) -> Result<Path, ChangeRefusal> {
     Ok(path)
 }
 
-/// Fails unless `prefix` is valid as a prefix whose changes the audit log records.
+/// Validates a prefix whose changes are to be recorded in the audit log.
 pub(super) fn check_prefix(api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
     if prefix.len() > PREFIX_BYTES_MAX || prefix.ends_with('/') {
         let reason = format!("a prefix has at most {PREFIX_BYTES_MAX} bytes, and no final slash");

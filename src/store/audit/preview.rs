@@ -81,7 +81,8 @@ impl Store {
         dropped
     }
 
-    /// Returns, for each key that was last written by an undo, the file that originally applied the restored value.
+    /// Finds the keys in `diffs` whose current value was restored by an undo. Maps each key to the
+    /// name of the `etcdctl apply` file that originally set the value.
     fn find_owners_of_restored_keys(
         &self,
         api: Api,
@@ -115,8 +116,9 @@ impl Store {
                 }
 
                 if record.undoes.is_some() {
-                    // This record is an undo, so an earlier record determines which file owns the
-                    // key. Until that record is found, assume the file that owns the prefix.
+                    // An undo restores an earlier value, so keep searching for the record that
+                    // wrote that value. In case none is found, default to the keys file that owns
+                    // the prefix.
                     let file = known.find_file(&key.to_text(), 0);
                     owners.extend(file.map(|file| (key.clone(), file.to_owned())));
                 } else {

@@ -41,8 +41,8 @@ pub(super) enum Authorship {
     /// The caller counts as the author of none of the values, because the write skipped access
     /// control. A command that a member issues itself is an example.
     None,
-    /// The caller is the author only of the values that the write changes. For example, a TTL
-    /// refresh keeps a value that the caller may never have seen.
+    /// The caller is the author only of the values that the write changes. For example, refreshing
+    /// a key's TTL does not make the caller the author of a value that it may never have seen.
     ChangedValues,
     AllValues,
 }
@@ -63,7 +63,7 @@ impl Proofs {
     pub(super) fn set(&mut self, key: &[u8], version: Option<u64>) {
         let hash_of = |version| hash::numbers([hash::bytes(key), version]);
 
-        // Copy the key, because it may share the buffer of a whole request.
+        // Copy the key, so that the map does not keep the whole request's buffer alive.
         let old = match version {
             Some(version) => self.versions.insert(Bytes::copy_from_slice(key), version),
             None => self.versions.remove(key),
@@ -86,8 +86,8 @@ impl Store {
         self.has_coordinator() && self.access.enabled && *caller != Principal::Anonymous
     }
 
-    /// Lists the keys in the planned change `record` whose current values were written by an
-    /// authenticated caller.
+    /// Lists the keys that `record` is about to change, keeping only those whose current value was
+    /// written by an authenticated caller.
     pub(super) fn list_proven(&self, record: &AuditRecord) -> BTreeSet<ByteString> {
         let keys = record.keys.iter().map(|diff| &diff.key);
         keys.filter(|key| self.has_proven_value(record.api, key))
@@ -95,10 +95,11 @@ impl Store {
             .collect()
     }
 
-    /// Records which keys have an authenticated author, after an apply or an undo has written them.
+    /// Records, for each key that an `apply` or an `undo` has just written, whether its value has
+    /// an authenticated author.
     pub(super) fn prove_order(&mut self, record: &AuditRecord, caller: &Principal) {
-        // After an undo, mark a key's author as authenticated only if it was so marked before the
-        // undone change. The caller of the undo is not the author of the restored values.
+        // An undo restores values that someone else wrote. So count a restored value as
+        // authenticated only if its original write was.
         let restored = record
             .undoes
             .map(|id| self.audit.find(id).unwrap_or_default().proven_before);
@@ -116,8 +117,8 @@ impl Store {
         }
     }
 
-    /// Updates the proofs that an authenticated caller wrote each key, after a write other than
-    /// `apply` or `undo`. Returns the keys that had a proof before the write.
+    /// Records for each written key whether its writer was authenticated. Used for writes other
+    /// than `apply` and `undo`. Returns the keys whose previous value had an authenticated writer.
     pub(super) fn prove_write(
         &mut self,
         api: Api,
@@ -157,8 +158,9 @@ impl Store {
         proven_before
     }
 
-    /// Forgets that an authenticated caller wrote a key, if the key has since been overwritten or
-    /// deleted. Covers only keys whose changes the audit log no longer records.
+    /// Removes the authorship records of keys that have since been overwritten or deleted. An
+    /// authorship record shows that an authenticated caller wrote a key's value. Only keys outside
+    /// the audit log's tracked prefixes are examined.
     pub(super) fn drop_stale_proofs(&mut self, api: Api) {
         let proofs = self.audit.proofs[api as usize].clone();
 
@@ -177,8 +179,8 @@ impl Store {
 
     /// Returns whether the current access rules forbid anonymous writes to `key`.
     ///
-    /// The log entry of a v2 write does not identify its caller, so the rules are used to infer
-    /// that the caller was authenticated.
+    /// If they do, whoever writes the key must be authenticated. This inference is needed because
+    /// the log entry of a v2 write does not identify its caller.
     fn excludes_guests(&self, api: Api, key: &ByteString) -> bool {
         if !self.access.enabled {
             return false;

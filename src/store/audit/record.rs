@@ -17,7 +17,7 @@ pub(super) enum RecordClass {
     Keys,
     Administration,
     /// Administrative actions that do not require root: enrolments, reboots, and an `apply` that
-    /// adds a prefix to the audited keys.
+    /// makes the history track a new prefix.
     Routine,
 }
 
@@ -77,7 +77,7 @@ pub(super) fn has_values(diff: &KeyDiff) -> bool {
     diff.before.is_some() || diff.after.is_some()
 }
 
-/// Returns the bytes that a key's diff counts towards [`RECORD_BYTES_MAX`].
+/// Returns the size of one key's change, as counted against [`RECORD_BYTES_MAX`].
 pub(super) fn weigh(diff: &KeyDiff) -> usize {
     let values = diff.before.iter().chain(&diff.after);
     16 + diff.key.len() + values.map(|value| value.len()).sum::<usize>()

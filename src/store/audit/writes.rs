@@ -1,9 +1,9 @@
 //! Records ordinary writes (not `apply` or `undo`) in the audit log, if their keys are below a
 //! prefix that the audit log tracks.
 //!
-//! To avoid overhead, a Raft log entry carries its author only if it may change a tracked key. A
-//! write proposed just before its prefix became tracked therefore has no author. The store refuses
-//! that write, and the member proposes it again with the author.
+//! To save space, a member attaches the author to a write only if the write may change a tracked
+//! key. If a prefix becomes tracked while a write is in flight, the author is missing. The store
+//! then refuses the write, and the member proposes it again with the author.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ impl Store {
     fn reaches_tracked_path(&self, mut command: &Command) -> bool {
         let tracked = self.audit.tracked(Api::V2);
         let is_within = |path: &Path| tracked.find(path.text().as_bytes()).is_some();
-        // Compare bytes rather than path components, although the key `/a` then also matches the
+        // Use a plain byte-prefix test, although it treats `/a` as an ancestor of the tracked
         // prefix `/ab`. A false match is harmless: the log entry merely carries an author that is
         // not needed.
         let overlaps = |path: &Path| {
@@ -57,13 +57,14 @@ impl Store {
         match command.path() {
             Some(path) if reaches_below => overlaps(path),
             Some(path) => is_within(path),
-            // Include expiry, because an expiring directory also removes the permanent keys inside it.
+            // Count `Expire` although the history ignores keys with a TTL, because an expiring
+            // directory also removes the permanent keys inside it.
             None => matches!(command, Command::Expire),
         }
     }
 
-    /// Returns whether a v3 operation may change a key whose changes the history records. A key
-    /// counts only if it exists without a lease before or after the operation.
+    /// Returns whether a v3 operation may change a key that the history tracks. The history ignores
+    /// leased keys, so the key must exist without a lease either before or after the operation.
     #[inline]
     pub(crate) fn is_tracked_operation(&self, operation: &Operation) -> bool {
         !self.audit.tracked(Api::V3).is_empty()
@@ -114,8 +115,8 @@ impl Store {
         }
 
         // Save the old state, so that the audit record can show what changed. For a single key,
-        // save only its node, because cloning the tree would force the write to copy the shared
-        // parts.
+        // save only its node. The tree is copy-on-write, so holding a clone of it would slow down
+        // the write.
         let old_node = command.path().and_then(|path| self.tree.get(path)).cloned();
         let is_single =
             command.path().is_some() && !old_node.as_ref().is_some_and(|node| node.is_directory());
@@ -169,10 +170,11 @@ impl Store {
         Ok(outcome)
     }
 
-    /// Returns a history record of the tracked keys that will expire with `directory`.
+    /// Builds an audit record that lists the keys that will expire with `directory`. Includes only
+    /// keys whose changes the history tracks.
     ///
-    /// The record is made when the directory's TTL is set, so that it can name the caller. The
-    /// expiry itself has no caller.
+    /// The record is made when the TTL is set rather than at expiry, so that it can name the user
+    /// responsible.
     fn describe_directory_ttl(&self, directory: &Path) -> AuditRecord {
         let tracked = self.audit.tracked(Api::V2);
         let below = self.tree.below(directory);
@@ -238,8 +240,8 @@ impl Store {
         Ok(reply)
     }
 
-    /// Records whether each written key now has an authenticated author. Returns an audit record of
-    /// the keys that changed.
+    /// Records for each written key whether its writer was authenticated. Returns an audit record
+    /// of the keys that changed.
     fn settle_write(
         &mut self,
         api: Api,

@@ -1,5 +1,5 @@
-//! Encodes and decodes the rollout coordinator's decisions for the Raft log, and its table of
-//! rollout and drain records for snapshots.
+//! Encodes and decodes the rollout coordinator's data: decisions in the Raft log, and the table of
+//! rollout and drain records in snapshots.
 
 use bytes::Bytes;
 
@@ -33,7 +33,8 @@ pub(crate) fn encode_decision(decision: &FleetDecision) -> Bytes {
     body.into()
 }
 
-/// Decodes a decision. `fields` is the log entry's body without its leading type tag.
+/// Decodes the leader's decision about rollouts and drains. `fields` is the log entry's body
+/// without its leading type tag.
 pub(super) fn decode_decision(fields: &[u8]) -> Result<FleetDecision, Malformed> {
     let mut reader = Reader::new(fields);
     let term = reader.number()?;

@@ -13,7 +13,8 @@ const HOLD: u8 = 2;
 const PROMOTE: u8 = 3;
 const MARK: u8 = 4;
 
-/// Encodes a change to the join permits as the body of a log entry.
+/// Encodes a change to the join permits (member IDs reserved for hosts that have yet to join) as
+/// the body of a log entry.
 pub(crate) fn encode_permit_change(change: &PermitChange) -> Bytes {
     let mut out = vec![kind::CHANGE_PERMITS];
     match change {

@@ -188,9 +188,9 @@ pub(crate) fn is_forwardable(body: &[u8]) -> bool {
         [kind::SET_CLIENT_URLS, fields @ ..] => decode_client_urls(fields).is_ok(),
         [kind::CHANGE_HOSTS, fields @ ..] => decode_host_change(fields).is_ok(),
         [kind::CHANGE_RECORDS, fields @ ..] => decode_record_change(fields).is_ok(),
-        // Accept a forwarded rollout decision. Only leaders create decisions, but a deposed leader
-        // forwards its pending writes. The decision is refused when it is applied, because its Raft
-        // term is stale.
+        // Accept a rollout decision, although only leaders create them: a deposed leader forwards
+        // its pending writes to the new leader. This is safe, because the store rejects a decision
+        // from an earlier Raft term.
         [kind::STORE_DECISION, fields @ ..] => decode_decision(fields).is_ok(),
         [kind::RENEW_KEYS, fields @ ..] => decode_key_renewals(fields).is_ok(),
         [kind::RENEW_LEASES, fields @ ..] => mvcc::Renewals::decode(fields).is_ok(),

@@ -1,5 +1,5 @@
-//! Encodes and decodes rollouts and drains below cluster version 6: single changes for the Raft
-//! log, and all records for snapshots.
+//! Encodes and decodes rollout and drain records in the format used below cluster version 6. A Raft
+//! log entry holds one change, and a snapshot holds all records.
 
 use bytes::Bytes;
 
@@ -43,9 +43,10 @@ mod kind {
     pub(super) const UNABLE: u8 = 5;
 }
 
-/// The version number of the snapshot format that includes the fields added in cluster version 5. A
-/// zero byte precedes this number. That distinguishes the format from format 1, which has no
-/// version number and starts with a nonzero revision.
+/// The format number for rollout and drain records that use fields added in cluster version 5.
+///
+/// It is written after a zero byte. Format 1 always starts with a nonzero revision, so the first
+/// byte tells the formats apart.
 const FORMAT: u8 = 2;
 
 // Do not reorder these lists: each enum variant is encoded as its position in its list.
@@ -222,8 +223,8 @@ pub(super) fn decode_record_change(fields: &[u8]) -> Result<Change, Malformed> {
     Ok(change)
 }
 
-/// Appends all rollout and drain records. Uses the older format 1 unless they use fields added in
-/// cluster version 5.
+/// Encodes all rollout and drain records. Uses format 2 if any record has fields added in cluster
+/// version 5, and format 1 otherwise.
 pub(crate) fn put_records(out: &mut Vec<u8>, records: &Records) {
     let has_additions = has_additions(records);
     if has_additions {
@@ -391,9 +392,8 @@ fn put_registration(out: &mut Vec<u8>, host: &Registration) {
     put_view(out, &host.view);
     put_text(out, &host.reason);
     put_optional(out, host.applied, put_number);
-    // Encode `turn` and `holder` as one list, to stay compatible with cluster version 4. That
-    // version has no holder, and writes a presence flag for `turn`. The flag has the same encoding
-    // as a list length of 0 or 1.
+    // Encode `turn` and `holder` as one list. Without a holder, the list's length is 0 or 1, so the
+    // bytes match the format of cluster version 4: a presence flag followed by `turn`.
     let turn = host.turn.into_iter().chain(host.holder);
     put_length(out, turn.clone().count());
     turn.for_each(|number| put_number(out, number));

@@ -5,5 +5,4 @@ pub(crate) mod binary;
 pub(crate) mod hash;
 pub(super) mod kind;
 
-/// The initial capacity of the buffer for a command, in bytes.
 pub(super) const COMMAND_CAPACITY_BYTES: usize = 512;

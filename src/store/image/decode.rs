@@ -76,11 +76,11 @@ pub(crate) struct Inspector(Decoder);
 enum Expected {
     Magic,
     Head,
-    /// Receipts, which record used idempotency keys. The fields count the receipts, cached requests
-    /// and nodes still to be read.
+    /// Receipts, each of which records a used idempotency key. The three fields are the numbers of
+    /// receipts, cached requests and nodes still to be read.
     Receipts(usize, usize, usize),
-    /// Cached requests with an idempotency key. The fields count the requests and nodes still to be
-    /// read.
+    /// Cached responses to requests with an idempotency key. The two fields are the numbers of
+    /// responses and nodes still to be read.
     Requests(usize, usize),
     /// Nodes of the v2 tree. The field counts the nodes still to be read.
     Nodes(usize),

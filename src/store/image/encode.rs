@@ -27,7 +27,7 @@ pub const CHUNK_BYTES: usize = 64 << 10;
 enum Record<'a> {
     /// The header, with cluster-wide state such as the index, clock, members and access rules.
     Head(&'a Store),
-    /// The record that an idempotency key was used.
+    /// A marker that an idempotency key has been used, without the response.
     Receipt(&'a Receipt),
     /// A request with an idempotency key, and its cached response.
     Request(&'a AnsweredRequest),

@@ -24,5 +24,5 @@ pub use encode::{CHUNK_BYTES, encode};
 pub(super) use hash::hash_request;
 pub(crate) use outline::Outline;
 
-/// The magic bytes at the start of every image.
+/// The magic bytes that identify a serialized store.
 const MAGIC: &[u8; 8] = b"oxestore";

@@ -1,10 +1,10 @@
-//! Summarizes a store. The summary can also be computed from a snapshot image, without loading its
-//! keys into memory.
+//! Computes summary figures for a store, such as its index and size. They can also be computed from
+//! a snapshot, without loading its keys into memory.
 
 use crate::store::mvcc::Revision;
 use crate::store::{Path, Store, reserved};
 
-/// A summary of a store's position and size, without its keys.
+/// A summary of a store: its index, revision, members and key counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outline {
     pub(crate) index: u64,

@@ -54,7 +54,8 @@ impl Store {
         result.ok_or(Error::PermissionDenied)
     }
 
-    /// Returns whether the leader of `term` has to propose [`Operation::Maintain`].
+    /// Returns whether the leader of `term` must propose [`Operation::Maintain`], because leases or
+    /// compaction need work.
     pub(crate) fn needs_maintenance(&self, term: u64, now: ClusterTime) -> bool {
         let keyspace = &self.v3.keyspace;
         let leases = &self.v3.leases;
@@ -134,16 +135,17 @@ impl Store {
             removed += self.remove_lease(id).max(1);
         }
 
-        // Free the versions of earlier compactions before compacting again. This gives running watches until the next
-        // maintenance step to read the newly compacted changes.
+        // Free previously compacted versions first, and only then compact further. The newly
+        // compacted changes thus stay in memory until the next maintenance step, so that running
+        // watches can still read them.
         self.v3.keyspace.sweep();
         if let Some(revision) = self.automatic_compaction(self.clock) {
             self.v3.keyspace.compacted = revision;
         }
     }
 
-    /// Returns the revision at which [`Operation::Maintain`] compacts, if any. From cluster version 4 it never compacts,
-    /// because the leader decides on compactions instead.
+    /// Returns the revision up to which [`Operation::Maintain`] should compact, if any. Always
+    /// returns `None` from cluster version 4 on, where the leader decides when to compact.
     fn automatic_compaction(&self, now: ClusterTime) -> Option<Revision> {
         let keyspace = &self.v3.keyspace;
         if self.version >= ClusterVersion::V4 {

@@ -1,4 +1,5 @@
-//! Groups the change history into blocks, so that a watch can search each block for its range instead of scanning it.
+//! Groups the v3 change history into blocks. A watch can then look up its key range in each block,
+//! instead of scanning every change.
 //!
 //! Blocks are not part of the replicated state: their boundaries differ between members.
 
@@ -6,8 +7,8 @@ use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
 
-/// Number of changes per block, rounded up so that no revision is split. It also roughly bounds the
-/// linear scan of a watch that starts in the middle of a block.
+/// The number of changes at which a block is complete. A block can hold more, because a revision is
+/// never split. A watch that starts in the middle of a block scans up to about this many changes.
 const BLOCK_CHANGES: usize = 1024;
 
 /// A keyspace's change history, split into blocks of consecutive revisions that watches can search
@@ -32,9 +33,8 @@ pub(super) struct Block<T> {
 impl<T> Blocks<T> {
     /// Adds the next revision, which has `count` changes.
     pub(super) fn add(&mut self, revision: i64, count: usize) {
-        // Start a new block for a revision with many changes, so that watches can binary-search
-        // those changes. A watch that starts in the middle of a block has to scan the rest of the
-        // block linearly.
+        // Give a revision with many changes its own block. A watch from that revision then starts
+        // at a block boundary, where it can use a binary search instead of a linear scan.
         if count >= BLOCK_CHANGES {
             self.close(revision - 1);
         }
@@ -46,7 +46,6 @@ impl<T> Blocks<T> {
         }
     }
 
-    /// Removes the blocks that begin before `revision`.
     pub(super) fn remove_before(&mut self, revision: i64) {
         if self.open.is_some_and(|(first, _)| first < revision) {
             self.open = None;

@@ -24,7 +24,7 @@ pub(crate) struct Renewals {
     pub(crate) leases: Vec<LeaseId>,
 }
 
-/// A change of the v3 state.
+/// An operation on the v3 state that is replicated through the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Reads, writes or deletes keys, possibly in a transaction.
@@ -63,7 +63,7 @@ pub enum Op {
     Txn(Txn),
 }
 
-/// A request to write a key.
+/// The store's form of the v3 API's `PutRequest`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Put {
     pub key: Bytes,
@@ -94,7 +94,7 @@ pub struct Txn {
     pub failure: Vec<Op>,
 }
 
-/// A condition on all keys of a range.
+/// A transaction's condition, which must hold for every key in `range`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare {
     pub range: KeyRange,
@@ -113,7 +113,7 @@ pub enum Relation {
 }
 
 impl Relation {
-    /// All relations, indexed by their values in etcd's API.
+    /// All comparison operators. Each one's position is its number in etcd's API.
     pub(crate) const ALL: [Self; 4] = [Self::Equal, Self::Greater, Self::Less, Self::NotEqual];
 }
 

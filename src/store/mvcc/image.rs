@@ -24,7 +24,7 @@ const REVISION_MAX: Revision = Revision::MAX / 2;
 
 const OUT_OF_ORDER: Malformed = Malformed("the v3 keyspace is out of order");
 
-/// The type tags that form the first byte of an encoded image record.
+/// The first byte of each encoded `Record`, which identifies the record's type.
 mod kind {
     pub(super) const HEAD: u8 = 1;
     pub(super) const LEASE: u8 = 2;
@@ -187,16 +187,17 @@ pub(in crate::store) struct Decoder {
     last: u8,
     /// The changes decoded so far for the most recent revision.
     changes: Vec<Arc<KeyValue>>,
-    /// Counters for a verify-only pass. If set, versions and leases are hashed and counted instead of stored.
+    /// The key and lease counts, set if the snapshot is only being verified. Key versions and
+    /// leases are then hashed and counted, but not stored.
     pub(in crate::store) tally: Option<Tally>,
 }
 
-/// The numbers of live keys and of leases in the image records decoded so far.
+/// The numbers of live keys and of leases decoded from a snapshot so far.
 #[derive(Default)]
 pub(in crate::store) struct Tally {
     pub(in crate::store) keys: usize,
     pub(in crate::store) leases: usize,
-    /// The keys that were put at the `swept` revision, which is the revision up to which compaction has freed memory.
+    /// The keys that were written at exactly the last compacted revision (`Keyspace::swept`).
     put_at_sweep: BTreeSet<Bytes>,
 }
 
@@ -205,9 +206,9 @@ impl Tally {
         let is_put = !version.is_tombstone();
         let (is_added, is_removed) = match version.mod_revision.cmp(&swept) {
             Ordering::Less => (true, false),
-            // Use a set to count the keys written at `swept`, the revision up to which compaction
-            // has freed memory. Their earlier versions are gone, so a key's first record in the
-            // snapshot need not have `version == 1`.
+            // Compaction has freed the history before revision `swept`, so a key's first record may
+            // have any `version` here. Use a set to recognize first records, instead of testing
+            // `version == 1`.
             Ordering::Equal if is_put => (self.put_at_sweep.insert(version.key.clone()), false),
             Ordering::Equal => (false, self.put_at_sweep.remove(&version.key)),
             Ordering::Greater => (version.version == 1, !is_put),

@@ -20,7 +20,8 @@ pub type Revision = i64;
 /// the key and the value.
 const VERSION_BYTES: usize = 256;
 
-/// Number of changes that one call of [`Keyspace::sweep`] processes, rounded up to a whole revision.
+/// The number of changes after which one call of [`Keyspace::sweep`] stops. The call first finishes
+/// the current revision.
 const SWEEP_CHANGES: usize = 4096;
 
 /// Minimum age of the versions that automatic compaction drops.
@@ -51,7 +52,7 @@ impl KeyValue {
         self.version == 0
     }
 
-    /// Returns the bytes that this version counts towards the quota.
+    /// Returns the size of this version in bytes, as counted against the storage quota.
     pub(super) fn bytes(&self) -> usize {
         self.key.len() + self.value.len() + VERSION_BYTES
     }
@@ -90,11 +91,13 @@ pub struct Keyspace {
     /// revision on.
     pub(super) swept: Revision,
     pub(super) versions: Versions,
-    /// The changes of each revision from `swept` on, in the order in which they were made.
+    /// The changes of each revision that compaction has not freed, in the order in which they were
+    /// made.
     pub(super) changes: OrdMap<Revision, Arc<[Arc<KeyValue>]>>,
     pub(super) blocks: Blocks<SortedChanges>,
-    /// The ages of recent revisions, for automatic compaction. Maps the end time of each [`MARK_INTERVAL`] that had a
-    /// change to the last revision in that interval.
+    /// A map from time to revision, with which automatic compaction finds old revisions. Each
+    /// [`MARK_INTERVAL`] with a change has one entry: the interval's end time and its last
+    /// revision.
     pub(super) marks: OrdMap<ClusterTime, Revision>,
     live_bytes: usize,
     past_bytes: usize,
@@ -121,7 +124,7 @@ impl Default for Keyspace {
 }
 
 impl Versions {
-    /// Returns the current versions in a range, in key order.
+    /// Returns the current version of each key in `range`, in key order.
     pub(super) fn current<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -171,9 +174,8 @@ impl Versions {
         }
 
         let past = self.past.get(key)?;
-        // Find the last version at or before `revision`. One revision can hold several versions of
-        // a key, so the comparison never reports equality, which makes the search end after all of
-        // them.
+        // Find the last version at or before `revision`. A key can have several versions in one
+        // revision, so pair the revisions with 0 and 1 to make the search skip past all equal ones.
         let (Ok(after) | Err(after)) =
             past.binary_search_by(|version| (version.mod_revision, 0).cmp(&(revision, 1)));
         past.get(after.checked_sub(1)?)
@@ -223,7 +225,7 @@ impl Keyspace {
         first.filter(|version| version.lease != 0)
     }
 
-    /// Returns the current versions in a range, in key order.
+    /// Returns the current version of each key in `range`, in key order.
     pub(in crate::store) fn list_current<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -236,7 +238,8 @@ impl Keyspace {
         self.versions.get_at(key, revision).map(Arc::as_ref)
     }
 
-    /// Returns the revision of a key's last put or deletion at or before `limit`, unless compaction has freed that version.
+    /// Returns the revision of the last put or deletion of `key` at or before revision `limit`.
+    /// Returns `None` if there was none, or if compaction has freed it.
     pub(in crate::store) fn find_last_change(
         &self,
         key: &[u8],
@@ -285,7 +288,8 @@ impl Keyspace {
         self.swept >= revision
     }
 
-    /// Returns how many full [`Keyspace::sweep`] steps are needed to process the changes after `revision`.
+    /// Returns how many calls of [`Keyspace::sweep`] it would take to process the changes after
+    /// `revision`, rounded down.
     pub(crate) fn count_sweep_steps(&self, revision: Revision) -> usize {
         let later = self.changes.range(revision + 1..);
         later.map(|(_, changes)| changes.len()).sum::<usize>() / SWEEP_CHANGES
@@ -296,7 +300,8 @@ impl Keyspace {
         self.versions.live.len()
     }
 
-    /// Returns the bytes that current and old versions together count towards the quota.
+    /// Returns the size in bytes that counts towards the quota. It includes both current and old
+    /// versions.
     pub(crate) fn bytes(&self) -> usize {
         self.live_bytes + self.past_bytes
     }
@@ -379,7 +384,9 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Returns the revision to compact at, if old versions exceed [`PAST_BYTES_MAX`] and some are older than [`RETENTION`].
+    /// Returns the revision for an automatic compaction, or `None` if none is due. One is due if
+    /// superseded key versions take more than [`PAST_BYTES_MAX`], and some are older than
+    /// [`RETENTION`].
     pub(crate) fn aged_compaction(&self, now: ClusterTime) -> Option<Revision> {
         if self.past_bytes <= PAST_BYTES_MAX {
             return None;
@@ -461,8 +468,8 @@ impl Keyspace {
         self.compacted = revision;
     }
 
-    /// Returns the key versions that were written before the oldest revision in `changes`. Each key
-    /// has at most one such version.
+    /// Returns the key versions that predate the retained history (`changes`). There is at most one
+    /// per key.
     pub(super) fn base(&self) -> impl Iterator<Item = &Arc<KeyValue>> {
         let past = self.versions.past.values().filter_map(Vector::front);
         past.chain(self.versions.live.values())

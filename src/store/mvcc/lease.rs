@@ -26,7 +26,8 @@ pub(crate) struct Lease {
     /// The granted TTL, in seconds.
     pub(crate) ttl: i64,
     pub(crate) deadline: ClusterTime,
-    /// Whether a new leader has extended the lease since its last renewal.
+    /// Whether a leader change has restarted the TTL since the last renewal. If so, further leader
+    /// changes do not restart it.
     pub(super) is_extended: bool,
 }
 
@@ -62,7 +63,6 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    /// Returns a lease's TTL and deadline, or `None` if the lease does not exist.
     pub(crate) fn get(&self, id: LeaseId) -> Option<Lease> {
         self.by_id.get(&id).copied()
     }
@@ -119,11 +119,11 @@ impl Leases {
         Ok(ttl)
     }
 
-    /// Records the Raft term of an entry. A new term restarts every lease's TTL, because clients
-    /// could not renew leases during the election.
+    /// Records the Raft term of the entry being applied. If the term is new, restarts the leases'
+    /// TTLs, because clients could not renew them during the election.
     ///
-    /// A lease gets only one such extension between renewals, so that repeated elections do not
-    /// keep a dead client's lease alive.
+    /// A TTL is restarted at most once between renewals, so that repeated elections do not keep a
+    /// dead client's lease alive.
     pub(super) fn enter_term(&mut self, term: u64, now: ClusterTime) {
         if std::mem::replace(&mut self.term, term) == term {
             return;

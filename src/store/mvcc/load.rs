@@ -76,9 +76,9 @@ impl Store {
 
     /// Replays an operation from etcd's log. A failing operation has no effect.
     ///
-    /// `compacted` is etcd's compaction revision, which this function updates. It replaces the
-    /// store's own, possibly higher, compaction revision during the replay. A read in a transaction
-    /// then fails only if it failed in etcd.
+    /// `compacted` is etcd's compaction revision, and is updated if the operation compacts. This
+    /// store may have compacted further. The replay uses etcd's revision instead, so that a read in
+    /// a transaction fails only if it also failed in etcd.
     pub(crate) fn replay_v3(&mut self, operation: &Operation, compacted: &mut Revision) {
         let store_compacted = std::mem::replace(&mut self.v3.keyspace.compacted, *compacted);
         // Ignore the result, because no client waits for a replayed operation.
@@ -87,8 +87,8 @@ impl Store {
         self.v3.keyspace.compacted = store_compacted.max(*compacted);
     }
 
-    /// Frees the compacted versions, and compacts further until old versions take at most `bytes`. The changes of the last
-    /// revision are always kept.
+    /// Compacts the v3 history until old key versions take at most `bytes`, and frees their memory
+    /// at once. Always keeps the changes of the latest revision.
     pub(crate) fn limit_v3_history(&mut self, bytes: u64) {
         let keyspace = &mut self.v3.keyspace;
         loop {

@@ -1,9 +1,18 @@
-//! The v3 keyspace: revisions, leases and watches. It is separate from the v2 key tree. This module does no I/O.
+//! The v3 keyspace: revisions, leases and watches. It is separate from the v2 key tree. This module
+//! does no I/O.
 //!
-//! - `command`, `error`: inputs and outputs. `validate`: the checks that need no state. `authorize`: permissions.
-//! - `keyspace`: the versions of keys, and compaction. `range`: range reads. `lease`: leases. `load`: importing from etcd.
-//! - `apply`, `txn`, `renewals`: applying commands. Changing how a command is applied needs a new cluster version.
-//! - `watch`: watch streams. `watch_index`: finding the watches for a change. `blocks`: finding the changes for a watch.
+//! - `command`, `error`: inputs and outputs.
+//! - `validate`: the checks that need no state.
+//! - `authorize`: permission checks.
+//! - `keyspace`: the versions of keys, and compaction.
+//! - `range`: range reads.
+//! - `lease`: leases and their deadlines.
+//! - `load`: importing from etcd.
+//! - `apply`, `txn`, `renewals`: applying commands. Changing how a command is applied needs a new
+//!   cluster version.
+//! - `watch`: watch streams.
+//! - `watch_index`: finding the watches for a change.
+//! - `blocks`: finding the changes for a watch.
 //! - `codec`, `image`: the encodings of commands and of the state.
 //!
 //! Items are `pub` only for `tests/simulation`. They are not part of the library's interface.

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use super::keyspace::Versions;
 use super::{KeyRange, KeyValue, Revision};
 
-/// Number of keys above which a range is read on another thread.
+/// Number of keys above which a range counts as large. A large range is read on a separate thread,
+/// so that it does not delay other requests.
 pub(super) const LONG_KEYS: usize = 500;
 
 /// A request to read a range of keys. A limit or revision of 0 means that the field is unset.
@@ -76,8 +77,8 @@ impl SortTarget {
     }
 }
 
-/// A range request with a snapshot to read it from. It is cheap to create, so the Raft driver can leave the actual read
-/// to the caller's thread.
+/// A range request, paired with a snapshot of the keyspace. The Raft driver only creates this view,
+/// which is cheap. The expensive read happens later, on the caller's thread.
 #[derive(Clone, Debug)]
 pub struct RangeView {
     pub(super) versions: Versions,
@@ -99,7 +100,7 @@ pub struct RangeResult {
 }
 
 impl RangeView {
-    /// Returns whether reading the range takes long enough to delay other requests.
+    /// Returns whether the range has so many keys that reading it would delay other requests.
     pub(super) fn is_long(&self) -> bool {
         let Range {
             range, revision, ..
@@ -134,8 +135,10 @@ impl Range {
         let wanted = if self.count_only {
             0
         } else if is_key_order || self.sort_order == SortOrder::None && !has_filter {
-            // Collect one key beyond the limit to detect `more`. If the request has a sort target but no sort order, this
-            // applies the limit before sorting, as etcd does.
+            // Collect one key beyond the limit, to tell whether the response must set `more`.
+            //
+            // This branch also covers a request with a sort target but no sort order. As in etcd,
+            // its keys are then truncated before they are sorted.
             limit.saturating_add(1)
         } else {
             usize::MAX

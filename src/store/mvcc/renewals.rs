@@ -1,5 +1,7 @@
-//! Renews v3 leases, either as a batch in one log entry (from cluster version 4 on), or through a
-//! key that is attached to the lease.
+//! Two additional ways to renew v3 leases:
+//!
+//! - Many leases in one log entry, from cluster version 4 on.
+//! - By naming a key that is attached to the lease, instead of the lease ID.
 
 use bytes::Bytes;
 
@@ -51,8 +53,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns the lease attached to `renewal.key`, if `caller` may read the key and renew the lease. Returns `None` if
-    /// the key's `mod_revision` differs from `renewal.index`.
+    /// Returns the lease attached to `renewal.key`. Returns `None` if the key has changed since
+    /// `renewal.index`, or if `caller` lacks permission to read the key or to renew the lease.
     pub(crate) fn find_renewable_lease(
         &self,
         caller: &Principal,

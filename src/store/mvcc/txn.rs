@@ -41,7 +41,8 @@ impl State {
     pub(super) fn plan<'a>(&self, op: &'a Op) -> Result<Plan<'a>, Error> {
         let plan = self.choose(op);
 
-        // Check in etcd's order, so that a request with two faults gets the same error.
+        // Run the checks in the same order as etcd, so that a request with several faults gets the
+        // error that etcd would return.
         if let Op::Put(put) = op {
             self.check_lease(put.lease)?;
         }
@@ -114,7 +115,7 @@ impl State {
         Ok(())
     }
 
-    /// Executes the reads of a plan, and skips any writes.
+    /// Executes the reads of a planned v3 operation, and skips its writes.
     pub(super) fn read(&self, plan: &Plan<'_>) -> Option<OpResult> {
         match plan {
             Plan::Range(range) => Some(self.view(range, self.keyspace.revision)),

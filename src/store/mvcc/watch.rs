@@ -14,8 +14,8 @@ const SCAN_CHANGES: usize = 1000;
 /// Soft limit on the bytes of events in one watch response. The response ends at the next revision boundary.
 const RESPONSE_BYTES: usize = 256 << 10;
 
-/// The fixed cost of searching one block of the history, expressed as a number of changes. It
-/// counts towards the limit [`SCAN_CHANGES`], as do the changes found.
+/// The cost of searching one block of the history, as an equivalent number of scanned changes. Each
+/// search charges this cost, plus the changes that it finds, against [`SCAN_CHANGES`].
 const SEARCH_CHANGES: usize = 20;
 
 /// The parameters with which a client creates a v3 watch, corresponding to etcd's
@@ -94,7 +94,6 @@ struct Watch {
 struct Step {
     events: Vec<WatchEvent>,
     bytes: usize,
-    /// The number of changes that the scan has examined.
     examined: usize,
 }
 
@@ -158,9 +157,9 @@ impl WatchStream {
         self.watches.insert(id, watch);
 
         if self.progress.is_some() {
-            // Raise the pending progress request to the current revision. Clients resume their
-            // watches from the reported revision, so an older revision could make the new watch
-            // replay events from before its start.
+            // Make the pending progress notification report the current revision. A client resumes
+            // all its watches from the reported revision, so an older revision would replay events
+            // from before this watch was created.
             self.request_progress(latest);
         }
         Ok(id)
@@ -212,14 +211,18 @@ impl WatchStream {
         !self.behind.is_empty() || self.progress.is_some()
     }
 
-    /// Scans a bounded number of changes for the next lagging watch, and returns the response to send, if any.
+    /// Returns the next response for a watch that is behind, if there is one. Each call scans only
+    /// a limited number of changes.
     ///
-    /// `synced` must come from the last [`WatchStream::sync`], with no other method called since.
+    /// `synced` must be the keyspace from the last [`WatchStream::sync`], and no other method may
+    /// have been called since.
     pub fn next_notice(&mut self, synced: &Keyspace) -> Option<Notice> {
         if self.waiting >= self.behind.len() {
             self.waiting = 0;
             let revision = self.progress.take()?;
-            // Drop the notification if a watch starts in the future: the client would resume it from too early a revision.
+            // Send no progress notification if any watch starts at a future revision. After a
+            // reconnect, the client would resume that watch from the notified revision, which is
+            // too early.
             let has_begun = |watch: &Watch| watch.spec.start <= revision + 1;
             return (self.watches.values().all(has_begun)).then_some(Notice::Progress(revision));
         }
@@ -228,9 +231,9 @@ impl WatchStream {
         let watch = self.watches.get_mut(&id)?;
         let cursor = watch.cursor.take()?;
 
-        // If compaction has freed the changes at `cursor`, read them from a snapshot taken
-        // beforehand. Do so at `cursor == swept` too: `synced` still has those changes, but not the
-        // previous versions that `prev_kv` needs.
+        // Read from a pre-compaction snapshot if compaction has freed data that this watch needs.
+        // That includes the last compacted revision (`swept`): its changes remain, but the previous
+        // values for `prev_kv` are gone.
         let retained = if cursor <= synced.swept {
             self.index.lock().find_retained(self.id, cursor)
         } else {
@@ -254,15 +257,16 @@ impl WatchStream {
         (!events.is_empty()).then_some(Notice::Events(id, events, next - 1))
     }
 
-    /// Returns the watches that are due a periodic progress notification. Such a watch has
-    /// requested notifications, has caught up with `synced`, and has had no event since the last
-    /// call.
+    /// Returns the watches that should get a periodic progress notification now. A watch qualifies
+    /// if it asked for these notifications, has caught up with `synced`, and has had no event since
+    /// the last call.
     pub(crate) fn idle_watches(&mut self, synced: &Keyspace) -> Vec<WatchId> {
         let idle = self.watches.iter_mut().filter_map(|(id, watch)| {
             let is_idle = !std::mem::take(&mut watch.had_events) && watch.cursor.is_none();
             let has_begun = watch.spec.start <= synced.revision + 1;
-            // Skip periodic notifications while a progress request is pending. Its response may carry an older revision,
-            // so the client would see progress go backwards.
+            // Skip periodic progress notifications while the client's explicit progress request is
+            // pending. The response to that request could arrive later with an older revision, so
+            // progress would seem to go backwards.
             let should_notify = watch.spec.progress_notify && self.progress.is_none();
             (is_idle && has_begun && should_notify).then_some(*id)
         });

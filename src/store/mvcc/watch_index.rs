@@ -18,9 +18,9 @@ const RETAINED_FOR: Duration = Duration::from_secs(5);
 /// retained for stalled streams.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// The limit on testing changed keys against watched ranges one by one. A batch may use this many
-/// tests for each watch, plus this many for each change. Beyond that, the remaining changes are
-/// sorted and binary-searched instead.
+/// The budget for matching changed keys against watched ranges by linear search, in comparisons per
+/// watch and per change. Once a batch of changes has used up its budget, the remaining changes are
+/// sorted and binary-searched.
 const TESTS_MAX: usize = 8;
 
 /// The id of a watch within its stream.
@@ -37,7 +37,8 @@ pub(super) struct Index {
     revision: Revision,
     /// The watches, grouped first by the common prefix of their key range, and then by the range itself.
     by_prefix: BTreeMap<Bytes, BTreeMap<KeyRange, Group>>,
-    /// The number of prefixes of each length in `by_prefix`. A changed key is looked up only at these lengths.
+    /// A map from prefix length to the number of such prefixes in `by_prefix`. Finding a changed
+    /// key's watches takes one lookup per length.
     lengths: BTreeMap<usize, usize>,
     streams: BTreeMap<StreamId, Marks>,
     next_stream: StreamId,
@@ -58,8 +59,8 @@ pub(super) type StreamId = u64;
 #[derive(Default)]
 struct Group {
     watches: BTreeSet<(StreamId, WatchId)>,
-    /// The keyspace's revision when these watches were last flagged as having unseen changes. It
-    /// prevents flagging them twice for one batch of changes.
+    /// The revision up to which these watches have been told of changes. It prevents telling them
+    /// twice about one batch of changes.
     marked_up_to: Revision,
 }
 
@@ -122,12 +123,14 @@ impl WatchIndex {
         index.retained.push((keyspace, index.now));
     }
 
-    /// Advances the clock, and removes the expired pre-compaction copies of the keyspace. Returns
-    /// the copies for the caller to drop, because dropping them can be slow.
+    /// Advances the clock, and removes the expired keyspace snapshots. A snapshot is kept briefly
+    /// after each compaction, so that lagging watches can catch up.
+    ///
+    /// Returns the removed snapshots, because dropping them here could be slow.
     pub(crate) fn tick(&self, now: Duration) -> Vec<Arc<Keyspace>> {
         let mut index = self.lock();
-        // Compare with the previous tick's time instead of `now`, so that a pause of the process
-        // does not expire snapshots before the watches can read them.
+        // Use the previous tick's time instead of `now`. After a long pause of this process, the
+        // watches then get one more tick to read the copies before they expire.
         let before = std::mem::replace(&mut index.now, now);
         let expired = (index.retained).extract_if(.., |(_, since)| before >= *since + RETAINED_FOR);
         expired.map(|(keyspace, _)| keyspace).collect()
@@ -156,8 +159,8 @@ impl WatchIndex {
 }
 
 impl Index {
-    /// Wakes the watches affected by changes at revision `first` or later, and records the first
-    /// unseen revision of each. Returns the number of key ranges tested.
+    /// Wakes the watches affected by changes at revision `first` or later. For each watch, records
+    /// the revision from which it must read. Returns the number of key ranges tested.
     fn mark_from(&mut self, first: Revision, keyspace: &Keyspace) -> usize {
         let mut mark = |group: &mut Group, revision| {
             if std::mem::replace(&mut group.marked_up_to, keyspace.revision) == keyspace.revision {
@@ -172,8 +175,8 @@ impl Index {
         };
 
         if first < keyspace.swept {
-            // Treat every watch as affected. Installing a snapshot has skipped some changes, so it
-            // is unknown which keys they touched.
+            // The changes from revision `first` on are no longer all available, because a snapshot
+            // was installed. They could have touched any key, so mark every watch as affected.
             let groups = self.by_prefix.values_mut().flat_map(BTreeMap::values_mut);
             groups.for_each(|group| mark(group, first));
             return 0;
@@ -198,10 +201,11 @@ impl Index {
             }
         }
 
-        // If overlapping ranges made the loop above reach its limit of tests, sort the remaining
-        // changes and binary-search them once per range. A watch may then be told to read from a
-        // revision before its first event. That is harmless, because the watch filters the changes
-        // itself.
+        // The loop above stops early if overlapping ranges cause too many comparisons. Sort any
+        // remaining changes by key, and do one binary search per range.
+        //
+        // Mark each matching watch with the earliest remaining revision. That may precede the
+        // watch's first event, which is harmless because each watch filters the changes itself.
         let mut rest: Vec<_> = changes.collect();
         if let Some(revision) = rest.first().map(|change| change.mod_revision) {
             rest.sort_by(|left, right| left.key.cmp(&right.key));
@@ -226,9 +230,8 @@ impl Index {
         self.streams.remove(&stream);
     }
 
-    /// Returns the watches of `stream` that have new changes, each with its first unread revision,
-    /// and clears that list. Registers `waker` to be woken when one of the stream's watches has
-    /// another change.
+    /// Returns the watches of `stream` that got new changes since the last call, each with its
+    /// first unread revision. Also registers `waker` to be woken at the next such change.
     pub(super) fn take(
         &mut self,
         stream: StreamId,
@@ -244,7 +247,8 @@ impl Index {
         std::mem::take(&mut marks.first_unseen)
     }
 
-    /// Returns a pre-compaction keyspace that was retained for `stream` and still has the changes of `revision`.
+    /// Returns a copy of the keyspace from before a compaction, in which `stream` can still read
+    /// the changes of `revision`.
     pub(super) fn find_retained(
         &self,
         stream: StreamId,

@@ -80,7 +80,6 @@ impl Alarms {
         self.0.retain(|(other, _)| *other != member);
     }
 
-    /// Returns a copy without the alarms that satisfy `is_ignored`.
     pub(crate) fn without(&self, is_ignored: impl Fn(Alarm) -> bool) -> Self {
         Self(
             self.iter()
@@ -94,8 +93,10 @@ impl Alarms {
         self.0.iter().copied()
     }
 
-    /// Returns the alarm that stops writes in a cluster of `members` members. A quota alarm always stops writes. Other
-    /// alarms stop them only if the healthy members are no longer a majority, so three members tolerate one full disk.
+    /// Returns the alarm, if any, that stops writes. `members` is the cluster's size.
+    ///
+    /// A quota alarm always stops writes. Other alarms stop writes only if the unaffected members
+    /// are no longer a majority. For example, three members tolerate one full disk.
     pub(crate) fn stops_writes(&self, members: usize) -> Option<Alarm> {
         let (_, first) = self.0.first()?;
         if let Some((_, quota)) = self.0.iter().find(|(_, alarm)| *alarm == Alarm::Quota) {

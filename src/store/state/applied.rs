@@ -5,13 +5,14 @@ use imbl::OrdMap;
 use crate::cluster::MemberId;
 use crate::store::CommandId;
 
-/// The maximum number of ranges of applied sequence numbers per member. Beyond it, the two oldest
-/// ranges are merged. A very late command from the gap between them then counts as a duplicate, and
-/// is dropped.
+/// The maximum number of ranges that record which of a member's commands were applied. At the
+/// limit, the two oldest ranges are merged. If a command from the gap between them still arrives,
+/// it is dropped as a duplicate.
 pub(crate) const RUNS_MAX: usize = 16_384;
 
-/// Maximum number of members whose applied commands are tracked, including removed members. Beyond it, the member with the
-/// lowest id is evicted. Removed members are evicted before current ones.
+/// Maximum number of members, current or removed, whose applied commands are tracked. Above this
+/// limit, the removed member with the lowest id is evicted. If there is no removed member, the
+/// current member with the lowest id is evicted.
 pub(crate) const MEMBERS_MAX: usize = 1024;
 
 /// The sequence numbers of each member's applied commands, stored as ranges.
@@ -49,12 +50,12 @@ impl Applied {
         self.remember(member, Runs::unit(0, u64::MAX));
     }
 
-    /// Returns whether `member` is remembered as removed.
+    /// Returns whether `member` was removed from the cluster, so that all its commands are skipped.
     pub(crate) fn is_closed(&self, member: MemberId) -> bool {
         self.members.get(&member).is_some_and(is_all)
     }
 
-    /// Returns the members that are remembered as removed, ordered by id.
+    /// Returns the ids of the members that were removed from the cluster, in ascending order.
     pub(crate) fn closed(&self) -> impl Iterator<Item = MemberId> {
         let closed = self.members.iter().filter(|(_, runs)| is_all(runs));
         closed.map(|(&member, _)| member)
@@ -71,12 +72,14 @@ impl Applied {
         }
     }
 
-    /// Returns the ranges of applied sequence numbers, by member.
+    /// Returns, for each member, which of its commands have been applied, as ranges of sequence
+    /// numbers.
     pub(crate) fn members(&self) -> &OrdMap<MemberId, Runs> {
         &self.members
     }
 
-    /// Restores one member's ranges from a snapshot. Returns false if they are invalid.
+    /// Restores the ranges of a member's applied command numbers from a snapshot. Returns false if
+    /// the ranges are invalid.
     pub(crate) fn restore(&mut self, member: MemberId, runs: Runs) -> bool {
         let mut end = None::<u64>;
         let valid = runs.iter().all(|(&first, &last)| {
@@ -127,7 +130,8 @@ fn insert(runs: &mut Runs, number: u64) -> bool {
     true
 }
 
-/// Returns whether `runs` covers every sequence number, which marks a removed member.
+/// Returns whether `runs` covers every sequence number. The store uses this full range to mark a
+/// member as removed.
 fn is_all(runs: &Runs) -> bool {
     runs.get(&0) == Some(&u64::MAX)
 }

@@ -89,7 +89,6 @@ impl Counters {
         self.count(if result.is_ok() { success } else { fail });
     }
 
-    /// Counts a read as successful or failed.
     pub(crate) fn count_read(&self, found: bool) {
         let Reads {
             found: successes,

@@ -20,7 +20,8 @@ const V1_BYTES_MAX: usize = 64 << 20;
 /// Size above which a response is cached in a separate queue, so that large responses cannot evict ordinary ones.
 const LARGE_BYTES: usize = 4 << 10;
 
-/// Maximum bytes in the queues of ordinary and of large responses, from cluster version 2 on.
+/// The size limits, in bytes, of the two response caches: first for ordinary responses, then for
+/// large ones. They apply from cluster version 2 on.
 const QUEUE_BYTES_MAX: [usize; 2] = [16 << 20, 48 << 20];
 
 /// The fixed overhead of a cached request in bytes, counted in addition to its key and its response.
@@ -42,13 +43,13 @@ pub(crate) struct AnsweredRequest {
 /// The recent requests with an idempotency key. A clone is cheap.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IdempotencyCache {
-    /// The queue of ordinary responses, and the queue of large responses.
+    /// Two queues: one for ordinary responses, and one for large responses.
     queues: [Responses; 2],
     /// The idempotency keys that were used, remembered even after their responses are evicted. `None` at cluster version 1.
     pub(crate) receipts: Option<Receipts>,
 }
 
-/// A FIFO queue of responses, indexed by key.
+/// A FIFO queue of cached responses, indexed by idempotency key.
 #[derive(Clone, Debug, Default)]
 struct Responses {
     by_key: OrdMap<Bytes, Arc<AnsweredRequest>>,
@@ -73,7 +74,7 @@ impl IdempotencyCache {
         cache
     }
 
-    /// Returns the request with this key, if its response is cached.
+    /// Returns the request with this idempotency key, if its response is cached.
     pub(crate) fn find(&self, key: &Bytes) -> Option<&AnsweredRequest> {
         self.queues
             .iter()
@@ -95,15 +96,15 @@ impl IdempotencyCache {
         self.cache(request, hash);
     }
 
-    /// Returns whether `request` may be appended to the cache. Its idempotency key must be new, and
-    /// it must not be older than the last request in its queue.
+    /// Returns whether `request` can be appended to the cache without duplicating an idempotency
+    /// key or breaking the chronological order.
     pub(crate) fn is_next(&self, request: &AnsweredRequest) -> bool {
         let last = self.queues[self.queue_of(request)].by_age.back();
         last.is_none_or(|(last, _)| last.time <= request.time) && self.find(&request.key).is_none()
     }
 
-    /// Caches a response, and evicts the oldest responses of the same size class until that class
-    /// is within its limit. The new response is never evicted here.
+    /// Caches a response. Ordinary and large responses have separate queues. If the queue exceeds
+    /// its limit, evicts its oldest responses, but never the new one.
     pub(crate) fn cache(&mut self, request: AnsweredRequest, hash: u64) {
         let number = self.queue_of(&request);
         let (count_max, bytes_max) = match self.receipts {
@@ -149,7 +150,6 @@ impl IdempotencyCache {
             .fold(receipts, |sum, queue| sum.wrapping_add(queue.hash))
     }
 
-    /// Returns the number of cached requests.
     pub(crate) fn len(&self) -> usize {
         self.queues.iter().map(|queue| queue.by_age.len()).sum()
     }
@@ -176,7 +176,8 @@ impl Responses {
     }
 }
 
-/// Returns the size of a request in bytes, computed the same way on every member.
+/// Returns the size in bytes of a remembered request, including its result. Every member computes
+/// the same size.
 fn size(request: &AnsweredRequest) -> usize {
     let answer = match &request.result {
         Ok(outcome) => outcome.events().iter().map(|event| cost(event)).sum(),

@@ -29,12 +29,12 @@ impl Members {
         self.by_id.values()
     }
 
-    /// Adds or replaces a member whose key was written at the store index `written`.
+    /// Adds or replaces a member. `written` is the store index at which its key below
+    /// `/_etcd/machines` was written.
     pub(crate) fn put(&mut self, member: Member, written: u64) {
         self.by_id.insert(member.id, Entry { member, written });
     }
 
-    /// Removes a member and its client URLs.
     pub(crate) fn remove(&mut self, id: MemberId) -> Option<Entry> {
         self.client_urls.remove(&id);
         self.by_id.remove(&id)

@@ -12,12 +12,13 @@ pub(crate) enum Origin {
     /// The cluster was formed with oxetcd's own options, not those of etcd 3.
     #[default]
     Native,
-    /// Forming from etcd 3's options or data: a majority of the initial voters has yet to join.
+    /// The cluster is being formed from etcd 3's options or data, and is waiting until a majority
+    /// of its initial voters have joined.
     Etcd3Forming,
-    /// Formed from etcd 3's options or data.
+    /// The cluster was formed with etcd 3's configuration options, or from etcd 3's data.
     Etcd3,
-    /// Formed from etcd 3's options or data, by only a majority of the initial voters. In this
-    /// state, every permit to join as a voter belongs to an initial voter that was missing.
+    /// Formed from etcd 3's options or data, but a minority of the initial voters has not joined
+    /// yet. All outstanding permits to join as a voter belong to those hosts.
     Etcd3Incomplete,
 }
 
@@ -35,21 +36,22 @@ impl Origin {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Permits {
     pub(crate) origin: Origin,
-    /// The join permits of hosts that have yet to join the cluster or to catch up with its log, by
-    /// member id.
+    /// The join permits, by member id. A host keeps its permit until it has joined and caught up
+    /// with the log.
     pub(crate) by_id: OrdMap<MemberId, Permit>,
     /// The learners that have caught up and are waiting for an operator to promote them.
     pub(crate) held: OrdSet<MemberId>,
 }
 
 impl Permits {
-    /// Removes the join permit of `id`, and its status as a learner that awaits promotion. Returns whether it had either.
+    /// Removes `id` from the hosts that are permitted to join, and from the learners that wait for
+    /// an operator to promote them. Returns whether it was in either set.
     pub(crate) fn remove(&mut self, id: MemberId) -> bool {
         self.by_id.remove(&id).is_some() | self.held.remove(&id).is_some()
     }
 
-    /// Moves the join permit of the member `old` to its replacement `id`. If `old` was a learner
-    /// that awaited promotion by an operator, `id` takes over that status too.
+    /// Moves the join permit of the member `old` to `id`, the member that replaces it. If `old` was
+    /// a learner waiting for an operator to promote it, `id` must wait for that too.
     pub(crate) fn transfer(&mut self, old: MemberId, id: MemberId) {
         if let Some(permit) = self.by_id.remove(&old) {
             self.by_id.insert(id, Permit { id, ..permit });

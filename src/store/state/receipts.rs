@@ -1,5 +1,5 @@
-//! Stores *receipts*: fixed-size records of the idempotency keys that have been used. A receipt
-//! expires with age, and is never evicted to save space.
+//! Remembers which idempotency keys have been used, with one fixed-size *receipt* per key. Receipts
+//! expire after a fixed time, and are never evicted early.
 
 use std::time::Duration;
 
@@ -19,15 +19,16 @@ const RECEIPTS_MAX: usize = 2_000_000;
 /// entry stays fast.
 const FREED_MAX: usize = 1024;
 
-/// A fixed-size record that a request with an idempotency key was applied, used to recognize
+/// A fixed-size marker for an applied request that had an idempotency key. It is used to recognize
 /// retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Receipt {
-    /// The [`hash::wide`] of the request's idempotency key.
+    /// The 128-bit hash ([`hash::wide`]) of the request's idempotency key.
     pub(crate) key: [u64; 2],
     /// The time at which the request was applied.
     pub(crate) time: ClusterTime,
-    /// The hash of the request's command.
+    /// The hash of the request's command, used to detect that an idempotency key is reused for a
+    /// different request.
     pub(crate) fingerprint: u64,
     /// The store's index after the request; `None` if the request failed.
     pub(crate) index: Option<u64>,
@@ -54,14 +55,16 @@ impl Receipt {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Receipts {
     by_age: Vector<Receipt>,
-    /// The position of each key's latest receipt: its index in `by_age` plus `freed`.
+    /// A map from the hash of an idempotency key to the position of its latest record. Subtract
+    /// `freed`, the number of records dropped so far, to get the index into `by_age`.
     positions: OrdMap<[u64; 2], usize>,
     freed: usize,
     hash: u64,
 }
 
 impl Receipts {
-    /// Returns the unexpired receipt of an idempotency key.
+    /// Returns the record of an earlier request with this idempotency key, unless the record has
+    /// expired.
     pub(crate) fn find(&self, key: &[u8], now: ClusterTime) -> Option<&Receipt> {
         let position = self.positions.get(&hash::wide(key))?;
         let receipt = self.by_age.get(position.wrapping_sub(self.freed));

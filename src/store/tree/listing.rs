@@ -15,14 +15,15 @@ pub struct FoundNode {
     node: Node,
     /// A snapshot of the tree at the time of the read, if the node is a directory.
     tree: Option<OrdMap<Path, Node>>,
-    /// The filter that can exclude hidden keys, and keys that the caller may not read.
+    /// The filter that decides whether the listing includes hidden keys, and that omits keys the
+    /// caller may not read.
     shown: Shown,
 }
 
-/// A fully collected listing: a node and the nodes below it.
+/// A v2 node with its children, built completely in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listing {
-    /// The file or directory that was listed, without its children.
+    /// The key or directory that was listed. Its children are in `nodes`.
     pub node: NodeView,
     /// The node's children, sorted by name. Hidden children, whose names start with `_`, are
     /// included only on request.
@@ -42,7 +43,7 @@ impl FoundNode {
         }
     }
 
-    /// Sets whether the listing includes hidden keys.
+    /// Sets whether the listing includes hidden keys, whose names start with `_`.
     #[must_use]
     pub fn with_hidden(mut self, hidden: bool) -> Self {
         self.shown.hidden = hidden;

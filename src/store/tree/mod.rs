@@ -16,16 +16,15 @@ use imbl::{OrdMap, OrdSet};
 use super::{ClusterTime, Code, Error, Path};
 use node::Node;
 
-/// All nodes by path. The root always exists, and the parent of every node exists and is a directory.
+/// The nodes of the v2 keyspace, by path. The root always exists, and every other node's parent is
+/// an existing directory.
 ///
-/// A clone shares its structure with the original. A later change copies the shared parts that it affects, and
-/// modifies other parts in place.
+/// Cloning is cheap, because clones share their structure (copy-on-write).
 #[derive(Clone)]
 pub(super) struct Tree {
     nodes: OrdMap<Path, Node>,
     /// The nodes with a deadline, earliest first; derived from `nodes`.
     deadlines: OrdSet<(ClusterTime, Path)>,
-    /// The total size and hash, derived from `nodes`.
     totals: Totals,
 }
 
@@ -97,7 +96,7 @@ impl Tree {
         children_after(&self.nodes, path, None)
     }
 
-    /// Puts a node at `path`, replacing an existing one. Its parent must exist.
+    /// Inserts or replaces the node at `path`. The parent directory must exist.
     pub(super) fn put(&mut self, path: Path, node: Node) {
         let deadline = node.deadline;
         self.totals.add(&path, &node);
@@ -105,8 +104,10 @@ impl Tree {
         self.account_for_replaced(&path, before.as_ref(), deadline);
     }
 
-    /// Replaces the node at `path`, if it exists, with the result of `change`. Returns the tree's own copy of the key,
-    /// and the previous node. Events can use that copy to share its allocation.
+    /// Replaces the node at `path`, if it exists, with the result of `change`.
+    ///
+    /// Returns the stored path and the previous node. The path shares its allocation with the tree,
+    /// which saves memory when an event holds it.
     ///
     /// # Errors
     ///
@@ -150,12 +151,12 @@ impl Tree {
     }
 
     /// Creates the missing directories above `path`. `index` is the store index before the write,
-    /// so the new directories get `index + 1`.
+    /// so the new directories are created at `index + 1`.
     ///
     /// # Errors
     ///
-    /// [`Code::NotDirectory`]: an ancestor of `path` is a file. The error reports that file and
-    /// `index`. Nothing is created.
+    /// [`Code::NotDirectory`]: an ancestor of `path` holds a value instead of being a directory.
+    /// Nothing is created.
     pub(super) fn create_parents(&mut self, path: &Path, index: u64) -> Result<(), Error> {
         let Some(parent) = path.parent() else {
             return Ok(());
@@ -252,7 +253,6 @@ impl Tree {
     }
 }
 
-/// Returns the length of a key and its value, in bytes.
 fn length(path: &Path, node: &Node) -> usize {
     path.text().len() + node.value.as_ref().map_or(0, |value| value.len())
 }

@@ -1,4 +1,4 @@
-//! A node of the tree: a file or a directory.
+//! A node of the v2 key tree: a directory, or a key with a value (a "file").
 
 use crate::store::encoding::hash;
 use crate::store::{ClusterTime, Content, NodeView, Path, Value};
@@ -10,14 +10,13 @@ pub(crate) struct Node {
     pub(crate) value: Option<Value>,
     /// The store index at which the node was created.
     pub(crate) created: u64,
-    /// The store index of the node's last change. For a directory, it never changes.
+    /// The store index of the node's last change. For a directory, this always equals `created`.
     pub(crate) modified: u64,
     /// The time at which the node expires.
     pub(crate) deadline: Option<ClusterTime>,
 }
 
 impl Node {
-    /// Creates a node whose creation and modification index is `index`.
     pub(crate) fn new(content: &Content, index: u64, deadline: Option<ClusterTime>) -> Self {
         let value = match content {
             Content::Value(value) => Some(Value::from(&value[..])),

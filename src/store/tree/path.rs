@@ -6,7 +6,8 @@ use std::sync::Arc;
 /// The longest key, in bytes after normalization; a longer one is [`PathError::TooLong`].
 pub const PATH_BYTES_MAX: usize = 4096;
 
-/// The largest number of levels of a key; a deeper one is [`PathError::TooDeep`].
+/// The maximum number of slash-separated components in a key. Exceeding it gives
+/// [`PathError::TooDeep`].
 pub const PATH_LEVELS_MAX: usize = 128;
 
 /// A normalized key: absolute, without empty, `.` or `..` components and without a trailing slash; `/` is the
@@ -31,7 +32,7 @@ pub enum PathError {
     /// has two.
     #[error("the key has more than {PATH_LEVELS_MAX} levels")]
     TooDeep,
-    /// The key contains a NUL, which no tool can show or type.
+    /// The key contains a NUL byte, so it could not be passed as a command-line argument.
     #[error("the key contains a NUL")]
     Nul,
     /// The argument of `Path::child` is not exactly one path component.
@@ -56,7 +57,7 @@ impl Path {
     /// - [`PathError::TooDeep`]: it has more than [`PATH_LEVELS_MAX`] levels.
     /// - [`PathError::Nul`]: it contains a NUL.
     pub fn parse(text: &str) -> Result<Self, PathError> {
-        // Skip normalization if the text needs none, which is usual and saves a copy.
+        // Avoid a copy in the usual case, in which the text is already normalized.
         if let Some(levels) = count_levels(text) {
             return Self::checked(text, levels);
         }
@@ -159,8 +160,8 @@ impl Path {
         self.depth > directory.depth && self.below(directory).is_some()
     }
 
-    /// Returns whether this key is below `directory`, and one of its components after `directory`
-    /// starts with `_`, which hides it.
+    /// Returns whether this key is a hidden descendant of `directory`. It is hidden if any path
+    /// component after `directory` starts with `_`.
     pub fn is_hidden_from(&self, directory: &Self) -> bool {
         self.below(directory)
             .is_some_and(|rest| rest.contains("/_"))

@@ -9,8 +9,10 @@ pub const MACHINES: &str = "/_etcd/machines";
 /// The key of the cluster's settings.
 pub const CONFIG: &str = "/_etcd/config";
 
-/// The directory in which members record the v3 lock requests that are waiting or have been withdrawn. The store does not
-/// protect these keys. Instead, members refuse client writes to them before they reach the Raft log.
+/// The directory in which members record waiting and abandoned v3 lock requests.
+///
+/// Client writes to this directory are refused before they reach the Raft log. Unlike for other
+/// reserved keys, the store itself does not check them.
 pub(crate) const WITHDRAWN: &str = "/_etcd/withdrawn";
 
 /// The parent directory of all reserved keys.
@@ -28,8 +30,9 @@ pub(crate) fn withdrawn_path(command: &Command) -> Option<&Path> {
     find_changed(command, |path, _| is_at_or_below(path.text(), WITHDRAWN))
 }
 
-/// Returns a key that the command changes and that satisfies `matches`. The predicate's second argument is true if the
-/// command only creates a child of the key.
+/// Returns the first key that `command` changes and that `matches` accepts. The second argument of
+/// `matches` is true for `CreateInOrder`, which creates a child of the key instead of writing the
+/// key itself.
 fn find_changed(command: &Command, matches: fn(&Path, bool) -> bool) -> Option<&Path> {
     if let Command::Once { command, .. } | Command::Checked { command, .. } = command {
         return find_changed(command, matches);

@@ -13,12 +13,14 @@ use crate::store::{ClusterTime, NodeView, Path};
 /// Number of a directory's children that are fetched from the tree in one batch.
 const BATCH: usize = 256;
 
-/// The filter of a listing. An excluded directory also hides everything below it.
+/// The filter that selects which nodes a directory listing shows. Excluding a directory also
+/// excludes everything below it.
 #[derive(Default)]
 pub(crate) struct Shown {
     /// Whether to include hidden keys, whose names begin with `_`.
     pub(crate) hidden: bool,
-    /// The access rules and the caller, if only keys that the caller may read are included.
+    /// The access rules and the caller, used to hide the keys that the caller may not read. `None`
+    /// disables this filter.
     pub(crate) caller: Option<(Arc<Rules>, Principal)>,
     /// The host name that `${host}` expands to in the caller's permissions.
     pub(crate) host: Option<Box<str>>,
@@ -31,10 +33,10 @@ pub enum Step {
     Begin {
         /// The node, without its children.
         node: NodeView,
-        /// The node's position among its siblings.
+        /// Whether the node is the root of the listing, a first child, or a later child.
         place: Place,
     },
-    /// The end of the innermost open node, after its children.
+    /// The end of a node in the listing. It follows the node's children, like a closing bracket.
     End {
         /// Whether any children of the node were listed.
         has_nodes: bool,
@@ -48,14 +50,14 @@ pub enum Step {
     Skipped,
 }
 
-/// The place of a node in a listing.
+/// A node's position relative to its parent and siblings in a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
     /// The requested node, which is the root of the listing.
     Top,
     /// The first listed child of a directory.
     First,
-    /// A child that follows a listed sibling.
+    /// Any child of a directory after the first one in the listing.
     Later,
 }
 
@@ -66,7 +68,7 @@ pub struct Walk {
     recursive: bool,
     shown: Shown,
     now: ClusterTime,
-    /// The top node, until its [`Step::Begin`] is emitted.
+    /// The node at which the walk starts. `None` once its [`Step::Begin`] has been emitted.
     first: Option<(Path, Node)>,
     /// The stack of nodes whose [`Step::End`] is still to come, the deepest last.
     open: Vec<OpenNode>,

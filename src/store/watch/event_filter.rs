@@ -14,7 +14,8 @@ pub(crate) struct EventFilter {
 }
 
 impl EventFilter {
-    /// Builds the filters from the event's key, its ancestors and its removed descendants.
+    /// Builds the Bloom filters for an event. They cover its key, the key's ancestors, and any
+    /// descendants that the event removed.
     pub(crate) fn from_event(event: &Event) -> Self {
         let mut filter = Self::default();
         let mut hash = SEED;

@@ -8,7 +8,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::Service;
-use crate::fleet::rollout::{Obstacle, QueuePlace, QueueStatus, TurnWatch};
+use crate::fleet::rollout::{Group, Obstacle, QueuePlace, QueueStatus, TurnWatch};
 use crate::store::FleetQueue;
 
 /// The minimum interval between recomputations of the queue of hosts that wait for a turn.
@@ -29,8 +29,8 @@ const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 /// version have changed.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The average time between two resent steps at one member, at the least. With over 100 long polls,
-/// it lengthens [`STEP_INTERVAL`], so that the rate of these requests does not grow with the fleet.
+/// The time per open long poll that a hook waits before it resends its request, if only the records
+/// of other hooks have changed. It limits a member to about three such requests a second.
 const STEP_SPACING: Duration = Duration::from_millis(300);
 
 /// The pending long polls of hooks that wait for rollout updates. The list is bounded by the HTTP
@@ -135,33 +135,60 @@ impl Service {
         limit: Duration,
     ) -> QueueStatus {
         let known = watch.known.clone();
-        let news = self.turn_watchers.add(host, watch);
+        let group = watch.group.clone();
+        let status = self.turn_watchers.add(host.clone(), watch);
 
         tokio::select! {
             biased;
-            news = timeout(limit, news) => news.ok().and_then(Result::ok).unwrap_or(known),
-            () = self.wait_for_step_inputs_to_change(known.revision) => known,
+            status = timeout(limit, status) => status.ok().and_then(Result::ok).unwrap_or(known),
+            () = self.wait_for_step_inputs_to_change(&host, group.as_ref(), known.revision) => known,
         }
     }
 
-    /// Waits until the revision of the rollout records differs from `revision`. Also returns if the
-    /// access rules or the cluster version change, or if the leader is lost.
-    async fn wait_for_step_inputs_to_change(&self, revision: u64) {
+    /// Waits until the rollout records have changed since `revision`. Also returns if the access
+    /// rules or the cluster version change, or if the leader is lost.
+    async fn wait_for_step_inputs_to_change(
+        &self,
+        host: &str,
+        group: Option<&Group>,
+        revision: u64,
+    ) {
         let read_rules = || {
             let store = &self.applied().store;
             (store.access_hash(), store.version())
         };
         let rules = read_rules();
+        let started = Instant::now();
 
         loop {
-            let watchers = u32::try_from(self.turn_watchers.lock().len()).unwrap_or(u32::MAX);
-            sleep(STEP_INTERVAL.max(STEP_SPACING * watchers)).await;
-
+            sleep(STEP_INTERVAL).await;
             let has_leader = self.applied().raft_status.leader.is_some();
-            if !has_leader || self.records_revision() != revision || read_rules() != rules {
+            if !has_leader || read_rules() != rules {
+                return;
+            }
+            if self.records_revision() == revision {
+                continue;
+            }
+
+            let watchers = u32::try_from(self.turn_watchers.lock().len()).unwrap_or(u32::MAX);
+            let is_due = started.elapsed() >= STEP_SPACING * watchers;
+            if is_due || !self.is_hook_unchanged(host, group, revision) {
                 return;
             }
         }
+    }
+
+    /// Returns whether the hook is still registered with the record that it had at `revision`.
+    /// Always returns false below cluster version 6.
+    fn is_hook_unchanged(&self, host: &str, group: Option<&Group>, revision: u64) -> bool {
+        let applied = self.applied();
+        let Some((table, group)) = applied.store.records().table().zip(group) else {
+            return false;
+        };
+
+        let state = table.state();
+        let participant = state.participant(host, group);
+        participant.is_some_and(|known| (known.revision..=state.revision).contains(&revision))
     }
 
     /// Responds to the long polls of hosts that wait for a turn. Checks them again whenever a poll

@@ -157,16 +157,17 @@ impl LeaderCoordinator {
         // read also confirms the quorum, which keeps a partitioned leader from acting on its
         // timeouts.
         self.handle.barrier().await.map_err(|_| NOT_LEADER)?;
-        if let Some(request) = &request
-            && let Some(reply) = self.confirm_repetition(request)
-        {
-            return Ok(reply);
-        }
-
         let locking = timeout(QUEUE_TIMEOUT, self.current.clone().lock_owned());
         let mut current = locking.await.map_err(|_| Refusal::Busy)?;
         if self.find_own_term() != Some(term) {
             return Err(NOT_LEADER);
+        }
+
+        // Check under the lock, so that a report cannot overtake an earlier request of the same hook.
+        if let Some(request) = &request
+            && let Some(reply) = self.confirm_repetition(request)
+        {
+            return Ok(reply);
         }
 
         if current.term != term {
@@ -191,7 +192,7 @@ impl LeaderCoordinator {
         deciding.await.map_err(|_| Refusal::LeadershipLost)?
     }
 
-    /// Replies to a hook that only repeats its last report, so that it need not queue for a decision.
+    /// Replies to a hook that only repeats its last report, without the cost of a full decision.
     fn confirm_repetition(&self, request: &FleetRequest) -> Option<FleetReply> {
         let store = self.handle.applied().store.clone();
         let table = store.records().table()?;

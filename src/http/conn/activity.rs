@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
+use tokio::time::{MissedTickBehavior, interval_at};
 
 use crate::http::Limits;
 use crate::limits::{Client, Exceeded, Resource, Share};
@@ -157,10 +158,11 @@ impl Activity {
         // Start at a shared tick, so that one wakeup checks many connections. There are five ticks
         // per interval, so that the checks of a busy port do not all run at once.
         let tick = (shortest / 5).max(Duration::from_millis(1));
-        let mut due = next_tick(tick);
+        let mut checks = interval_at(next_tick(tick) + shortest, shortest);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+
         loop {
-            due += shortest;
-            tokio::time::sleep_until(due).await;
+            checks.tick().await;
             if self.is_timed_out(limits) {
                 return IdleEvent::TimedOut;
             }

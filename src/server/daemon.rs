@@ -173,6 +173,7 @@ impl Observed {
     }
 
     /// Waits until the role or the certificate expiry differs from `known`. Changes of index and term are ignored.
+    /// A proxy checks only when its route changes, so the caller must also check the expiry periodically.
     async fn changed(&mut self, known: &Status, tls: &Tls) {
         loop {
             self.wait_for_update().await;

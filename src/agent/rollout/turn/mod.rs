@@ -1,8 +1,9 @@
-//! The state machine for one change or rollback. It enforces rules 5 to 8 of `docs/rollouts.md`, and does no I/O.
+//! The state machine that takes one host through a change or a rollback. It does no I/O.
+//! `docs/rollouts.md` describes its behaviour in rules 5 to 8.
 //!
 //! ```text
 //! Withdrawing -> Replacing -> Command -> Verifying -> Returning
-//! |------------ named services are withheld ------|   (the hold runs here)
+//! |--- the hook's services are not announced ----|    (includes `healthy-for`)
 //! ```
 //!
 //! The driver calls [`Turn::next`] many times a second, also while the command or `verify` runs.

@@ -349,7 +349,8 @@ impl NewFile {
         to_temporary(&self.old, UNDO)
     }
 
-    /// Syncs the new file, renames it into place, and syncs the directory.
+    /// Syncs the new file, renames it into place, and syncs the directory. The caller must already
+    /// have preserved the old file.
     pub(super) fn install(&self) -> io::Result<()> {
         self.sync()?;
         install(&self.temporary, &self.old)?;

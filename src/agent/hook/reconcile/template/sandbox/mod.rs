@@ -6,7 +6,7 @@
 //! - `child` runs in the child process, which is another copy of this executable.
 //! - `failure` defines the resource limits.
 //!
-//! A child lives only while jobs run or wait, so an idle host has none.
+//! A child lives only while jobs run or are about to run, so an idle host has none.
 //!
 //! A program that embeds this library must call [`enable_template_sandbox`] to use child processes.
 //! Without that call, jobs run on a thread, with an instruction limit but no limits on time or

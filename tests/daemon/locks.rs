@@ -9,6 +9,7 @@ use std::process::{Command, Stdio};
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::exec_watch::{Watcher, wait};
 use crate::http::request;
+use crate::proxy::start_proxy;
 
 /// Notes the number and the lock's index, then waits until the file `end-NUMBER` exists.
 fn holder(number: usize) -> String {
@@ -93,11 +94,25 @@ fn locks_are_granted_in_order_and_released() {
 
 #[test]
 fn a_command_is_terminated_when_its_lock_is_lost() {
-    let mut cluster = Cluster::start(3);
+    let cluster = Cluster::start(3);
+    let members: Vec<SocketAddr> = cluster.members.iter().map(|member| member.client).collect();
+    check_lock_loss(cluster, &members);
+}
+
+#[test]
+fn a_command_is_terminated_when_its_lock_is_lost_through_a_worker() {
+    let cluster = Cluster::start(3);
+    // Begin at the leader, so that its loss makes the worker fail over.
+    let leader = cluster.members[cluster.wait_for_leader(0)].client;
+    let worker = start_proxy(&[&format!("-peers={leader}")]);
+    check_lock_loss(cluster, &[worker.members[0].client]);
+}
+
+/// Removes the key of a holder, then the leader, then the quorum. The contenders use `endpoints`.
+fn check_lock_loss(mut cluster: Cluster, endpoints: &[SocketAddr]) {
     let directory = tempfile::tempdir().expect("a directory");
     let here = directory.path();
-    let members: Vec<SocketAddr> = cluster.members.iter().map(|member| member.client).collect();
-    let mut first = contend(here, &members, "6", 1);
+    let mut first = contend(here, endpoints, "6", 1);
     wait_for_lines(here, 1);
     let target = format!("/v2/keys{}", queue(&cluster).remove(0).0);
     let removed = request(cluster.members[0].client, "DELETE", &target, "", TIMEOUT);
@@ -107,11 +122,11 @@ fn a_command_is_terminated_when_its_lock_is_lost() {
     assert_eq!(log(here)[1], "1 term");
 
     // The lock outlives the leader, for at least its time to live, and not the quorum.
-    let mut second = contend(here, &members, "6", 2);
+    let mut second = contend(here, endpoints, "6", 2);
     wait_for_lines(here, 3);
     let leader = cluster.wait_for_leader(0);
     cluster.members[leader].kill();
-    let mut third = contend(here, &members, "6", 3);
+    let mut third = contend(here, endpoints, "6", 3);
     wait(|| queue(&cluster).len() == 2, || third.said());
     for _ in 0..3 {
         let renewed = queue(&cluster).remove(0).1;

@@ -8,6 +8,7 @@ use tonic::Code;
 use crate::cluster::Cluster;
 use crate::etcdctl::lock_down;
 use crate::grpc::{Call, Channel, frame};
+use crate::proxy::start_proxy;
 use crate::v3_keys::{Keys, decode, encode, open};
 use crate::v3_transport::{proxy_of, wait_for_metric};
 
@@ -141,11 +142,36 @@ async fn a_stream_whose_login_has_ended_tells_its_client_to_reconnect() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_at_a_paused_follower_outlast_compactions() {
+    check_watches_at_a_paused_follower(Route::Direct).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_at_a_paused_follower_outlast_compactions_through_a_worker() {
+    check_watches_at_a_paused_follower(Route::Worker).await;
+}
+
+enum Route {
+    Direct,
+    Worker,
+}
+
+async fn check_watches_at_a_paused_follower(route: Route) {
     let cluster = Cluster::start_with(3, &["-peer-election-timeout=3000"]);
     let leader = cluster.wait_for_leader(0);
     let follower = &cluster.members[(leader + 1) % 3];
     let keys = Keys::at(cluster.members[leader].client);
-    let channel = Channel::connect(follower.client).await;
+
+    let worker;
+    let endpoint = match route {
+        Route::Direct => follower.client,
+        Route::Worker => {
+            let peers = format!("-peers={}", follower.client);
+            worker = start_proxy(&[&peers, "-peer-election-timeout=3000"]);
+            worker.members[0].client
+        }
+    };
+
+    let channel = Channel::connect(endpoint).await;
     let (mut idle, mut busy) = (watch(&channel, "idle").await, watch(&channel, "k").await);
     follower.signal("-STOP");
     for values in [["1", "2"], ["3", "4"]] {

@@ -101,8 +101,8 @@ impl ServiceReturn {
     }
 }
 
-/// Lists the services that this host announces, so that the caller can wait for them to return
-/// after a restart. Returns an empty list if the host's report cannot be read.
+/// Lists the services that this host announces, or would announce if it were not drained. They must
+/// come back after a change. Returns an empty list if the host's report cannot be read.
 pub(crate) async fn list_announced(client: &Client) -> Vec<LocalService> {
     let report = read_complete_report(client).await;
     report.as_ref().map(list_reported).unwrap_or_default()

@@ -91,8 +91,9 @@ impl Handle {
     /// Submits an encoded v3 command at once, even if the returned future is never polled. Fails in
     /// the same cases as [`Handle::write_v2`].
     ///
-    /// If `overdue` is set, a timeout is reported on that channel, and the future keeps waiting.
-    /// This lets the caller undo a command that is applied after its timeout.
+    /// If `overdue` is set and the command may still be applied, a timeout is reported on that
+    /// channel, and the future keeps waiting. This lets the caller undo a command that is applied
+    /// after its timeout.
     pub(crate) fn write_v3(
         &self,
         command: Bytes,

@@ -103,10 +103,10 @@ pub(crate) enum DriverRequest {
     },
 }
 
-/// A v2 or v3 command that waits to be committed.
+/// A command of any API version that waits to be committed.
 pub(crate) struct Write {
     pub(super) command: Bytes,
-    /// The channel that receives the result once this member has applied the command.
+    /// The destination for the result, which is sent once this member has applied the command.
     pub(super) responder: Responder,
     /// The semaphore permit that counts this write toward the limit on pending writes. It is held
     /// until the response is sent.

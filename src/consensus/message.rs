@@ -32,8 +32,7 @@ pub enum Body {
     StoreHash {
         /// The index of the last log entry that was applied before hashing.
         index: u64,
-        /// The value that the receiver compares with its own hash at `index`. A mismatch means that
-        /// the stores have diverged.
+        /// The store's hash. If the receiver's hash at `index` differs, the stores have diverged.
         hash: u64,
     },
 }

@@ -140,9 +140,9 @@ impl Settings {
             max_committed_size_per_ready: APPLY_BYTES_MAX,
             check_quorum: true,
             pre_vote: true,
-            // Disable the raft crate's batching, because it can put non-consecutive entries in one
-            // message. A follower would then acknowledge entries that it never received. `Core`
-            // batches proposals instead.
+            // Disable the raft crate's batching, because it can add entries to a queued message
+            // whose index does not directly precede them. A follower would then acknowledge entries
+            // that it never received. `Core` batches proposals instead.
             batch_append: false,
             // Avoid `LeaseBased`, because a paused process would resume serving reads under an expired lease.
             read_only_option: raft::ReadOnlyOption::Safe,

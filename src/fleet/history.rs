@@ -118,8 +118,8 @@ pub(crate) struct ApplyRequest {
 }
 
 impl KeyDiff {
-    /// Returns whether the write leaves the value unchanged. Such a write only serves to record an
-    /// authenticated author for the key.
+    /// Returns whether a permanent key is rewritten with the same value. Such a write only serves
+    /// to record a verified author for the key.
     pub(crate) fn is_rewrite(&self) -> bool {
         self.after.is_some()
             && self.before == self.after

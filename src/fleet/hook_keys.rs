@@ -34,8 +34,7 @@ pub(crate) struct HookKeys {
 pub(crate) struct HookKey {
     pub(crate) key: String,
     pub(crate) value: ByteString,
-    /// The reason why hosts must not run this hook, or `None` if it is trusted. The JSON field is
-    /// required, so that a missing field is not mistaken for `None`.
+    /// The index or revision of the key's last write.
     pub(crate) modified: u64,
     /// The reason why hosts must not run this hook, or `None` if it is trusted. The JSON field is
     /// required, so that a missing field is not mistaken for `None`.
@@ -95,7 +94,7 @@ pub(crate) struct GroupHost {
     pub(crate) fault: Option<String>,
     /// The names of the hook files on the host's disk. Each overrides a hook of the same name that is stored in a key.
     pub(crate) local_hooks: Vec<String>,
-    /// The keys that hold the definitions of the host's running hooks.
+    /// The keys below the prefix that define the hooks that the host runs.
     pub(crate) hook_keys: Vec<String>,
 }
 

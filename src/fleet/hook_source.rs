@@ -45,8 +45,8 @@ pub(crate) enum Rejection {
     Duplicate,
     /// The host has a local hook of the same name.
     Shadowed,
-    /// The key's value was not written by an authenticated author. Unknown reasons from newer
-    /// releases also deserialize to this variant.
+    /// The key is not trusted, for example because its author is not verified. Unknown reasons from
+    /// newer releases also deserialize to this variant.
     #[serde(other)]
     Refused,
 }

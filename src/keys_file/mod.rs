@@ -157,8 +157,9 @@ fn is_json(path: &Path, text: &str) -> bool {
 
 /// Returns the canonical directory that contains `path`, or `None` for a stream such as a pipe.
 ///
-/// The `!file` tag may read only files in this directory. For a symlink, it is therefore the link's
-/// directory and not the target's, so that a link cannot open up another directory.
+/// The `!file` tag may read only files below this directory. For a symlink, the result is the
+/// link's directory and not the target's, so that the link's author cannot choose what `!file` may
+/// read.
 fn find_directory(path: &Path) -> Option<PathBuf> {
     let directory = std::path::absolute(path)
         .ok()?

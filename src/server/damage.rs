@@ -15,8 +15,7 @@ const DAMAGE: &str = "the store differs from that of most members at the same in
 /// The interval between checks of whether this member's store differs from the majority's.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Spawns a task that monitors this member's store for damage. The task returns a description of
-/// the damage, but only once the other members have a quorum without this member.
+/// Runs [`wait_for_damage`] in a task, which finishes only if this member must be replaced.
 pub(super) fn watch_for_damage(
     handle: &Handle,
     membership: &Membership,

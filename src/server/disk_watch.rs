@@ -18,8 +18,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout after which a disk that completes none of its pending requests counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(3);
 
-/// Tells the Raft driver if the WAL vanishes, or if the disk that holds `directory` hangs or
-/// recovers.
+/// Monitors the WAL and the disk that holds `directory`, until the Raft driver stops.
 pub(super) async fn watch(directory: PathBuf, metrics: Arc<Metrics>, inputs: InputSender) {
     let mut device = BlockDevice::of(&directory);
     let mut ticks = aligned_interval(INTERVAL);

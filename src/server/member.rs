@@ -487,8 +487,8 @@ fn peers(
     )
 }
 
-/// Returns the callback for messages in which other members relay workers' heartbeats, or ask
-/// whether a worker is alive.
+/// Returns the callback with which the leader handles followers' messages about workers. A message
+/// either relays workers' check-ins, or asks whether a worker has stopped checking in.
 fn handle_presence(service: Arc<Service>) -> PresenceHandler {
     Arc::new(move |request| service.handle_presence(request))
 }

@@ -18,7 +18,7 @@ use crate::transport::{Inbox, Local, Purpose, Report, dial};
 use crate::util::tick::wait_for_tick;
 
 /// The interval between searches for members whose address has changed. Searches run only while
-/// there is no leader, and a normal election finishes within this interval.
+/// there is no leader, and an election usually finishes within this interval.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state needed to find members whose addresses have changed.
@@ -30,8 +30,7 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Prepares a search for members whose addresses have changed. `local` and `spec` identify this
-    /// member to its peers.
+    /// Prepares a search. `local` and `spec` identify this member to its peers.
     ///
     /// # Errors
     ///

@@ -94,14 +94,12 @@ impl Standby {
         self.leader.subscribe()
     }
 
-    /// Returns the request handler that serves the client port while this host is a standby, for
-    /// example by redirecting clients to the leader.
+    /// Returns the request handler for the client port.
     pub fn client_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Client, self.pages.clone())
     }
 
-    /// Returns the request handler that serves the monitoring port (`-metrics-addr`) while this
-    /// host is a standby.
+    /// Returns the request handler for the monitoring port (`-metrics-addr`).
     pub fn monitoring_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Monitoring, self.pages.clone())
     }

@@ -25,8 +25,9 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The handling of a drain request that cannot be granted yet. It is sent as the query parameter
-/// `mode`, because members of earlier releases refuse unknown fields in the body ([`DrainOrder`]).
+/// The handling of an operator's drain that cannot be granted yet. It is sent as the query
+/// parameter `mode`, because members of earlier releases refuse unknown fields in the body
+/// ([`DrainOrder`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DrainMode {
     /// The member waits briefly, and then responds with an error. This is the default.

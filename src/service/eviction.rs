@@ -1,5 +1,5 @@
-//! Cleans up after an operator has removed or revoked a host. Releases the host's rollout turns and
-//! reboot lock, and deletes its hook registrations and drains.
+//! Cleans up after an operator has revoked a host, or run `etcdctl host forget`. Releases the
+//! host's rollout turns and reboot lock, and deletes its hook registrations and drains.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -23,8 +23,8 @@ use crate::store::{HistoryCommand, HistoryOperation, Store};
 /// validation on this member, but is refused when its log entry is applied.
 const ATTEMPTS_MAX: usize = 3;
 
-/// The limit on concurrent expensive reads: searches of the change history, and diffs for `etcdctl
-/// apply`.
+/// The limit on concurrent expensive reads, such as searches of the change history and diffs for
+/// `etcdctl apply`.
 static SEARCHES: Semaphore = Semaphore::const_new(2);
 
 #[derive(Debug, thiserror::Error)]

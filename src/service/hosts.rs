@@ -32,7 +32,8 @@ use crate::util::tick::wait_for_tick;
 /// pair may enrol under the same name.
 pub(super) const SILENCE: Duration = Duration::from_secs(60);
 
-/// The interval at which a follower forwards the workers' check-ins (heartbeats) to the leader.
+/// The interval at which a follower forwards the workers' check-ins to the leader. A check-in is
+/// the periodic request with which a worker stays enrolled.
 const RELAY_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The rate limit for new enrolments at one member.
@@ -74,8 +75,9 @@ pub(super) struct Registrar {
 /// The time of each host's last check-in, and the state of the rate limiters.
 #[derive(Default)]
 struct Activity {
-    /// The time at which each enrolled host last contacted a member, by the id of its TLS key. For
-    /// a host that has made no contact, this is the time of the first check whether it is alive.
+    /// The time of each host's last check-in, direct or relayed by a follower, by the ID of its TLS
+    /// key. If no check-in is known, this is the time at which another host first tried to enrol
+    /// under its name.
     heard: BTreeMap<KeyId, Instant>,
     /// The time at which each rate limiter's token bucket will be full again. Each enrolled host
     /// has its own bucket, indexed by the ID of its TLS key. New enrolments share the bucket at
@@ -178,7 +180,7 @@ impl Registrar {
 }
 
 impl Activity {
-    /// Returns whether the host with the public key `key` has sent no heartbeat for at least
+    /// Returns whether the host with the public key `key` has not checked in for at least
     /// [`SILENCE`]. Time before this member became the leader does not count.
     fn is_silent(&mut self, key: KeyId, time_as_leader: Duration, now: Instant) -> bool {
         // If the leader has never heard from this host, count it as heard now, because another
@@ -288,7 +290,7 @@ impl Service {
         }
     }
 
-    /// Periodically tells the leader which enrolled hosts have contacted this member, because a
+    /// Periodically tells the leader which workers have checked in with this member, because a
     /// worker may be unable to reach the leader itself. Returns immediately if managed TLS is off.
     pub(crate) async fn relay_check_ins(self: Arc<Self>) {
         let mut since = Instant::now();
@@ -308,11 +310,10 @@ impl Service {
         }
     }
 
-    /// Handles a follower's message about which workers are alive. The message either relays
-    /// workers' heartbeats, which the leader records, or asks whether one worker's heartbeats have
-    /// stopped.
+    /// Handles a follower's message, which either relays workers' check-ins or asks whether one
+    /// worker has stopped checking in.
     ///
-    /// Returns true only if this member leads and the queried worker's heartbeats have stopped.
+    /// Returns true only if this member is the leader and that worker has stopped checking in.
     pub(crate) fn handle_presence(&self, request: &Presence) -> bool {
         let time_as_leader = self.find_time_as_leader();
         let now = Instant::now();

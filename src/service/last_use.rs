@@ -14,8 +14,8 @@ use crate::util::tick::wait_for_tick;
 /// The minimum interval between a member's writes of TLS key last-use times to the Raft log.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The resolution, in seconds, of the stored time at which a client last used its TLS key. All
-/// clients' periods start together, so that one log entry can update all their times.
+/// The resolution, in seconds, of the stored time at which a client or worker last used its TLS
+/// key. Periods are aligned to the wall clock, so that one log entry updates all connected hosts.
 const CLIENT_PERIOD: u64 = 60;
 const WORKER_PERIOD: u64 = 3600;
 

@@ -217,6 +217,7 @@ impl Service {
     }
 }
 
+/// Returns the Unix time in seconds.
 pub(crate) fn unix_time() -> u64 {
     wall_clock().as_nanos() / 1_000_000_000
 }

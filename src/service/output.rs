@@ -187,8 +187,9 @@ fn find_reported(
     let hook = hooks.find(|hook| hook.name == group.hook)?;
     let mut output = hook.failure.as_ref()?.output.clone();
 
-    // If the failure's report was not authenticated, show the output only to root. Access for other
-    // users depends on the keys that the report lists, and a local user could forge that list.
+    // If the rollout request that caused the halt was not authenticated, show the output only to
+    // root. Access for other users depends on the keys listed in that request, and a local user
+    // could have forged it with fewer keys than the hook watches.
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

@@ -9,7 +9,8 @@ use crate::fleet::rollout::semaphore::{DIRECTORY, Note, Semaphore};
 use crate::store::transaction::{Comparison, Operation, Test};
 use crate::store::{Command, Content, NodeView, Outcome, Path, Store, Transaction};
 
-/// The maximum number of compare-and-swap attempts when removing holders from the reboot lock.
+/// The maximum number of failed compare-and-swap attempts when removing holders from the reboot
+/// lock.
 const ATTEMPTS_MAX: usize = 20;
 
 /// A snapshot of one reboot lock. locksmith keeps a separate lock for each group of hosts.

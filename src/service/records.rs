@@ -100,9 +100,9 @@ impl Service {
         Ok(self.applied().store.check_records()?)
     }
 
-    /// Waits until any drain changes after revision `after`, and returns the drains and turns of
-    /// `host`. Waits for at most `limit`. Returns early if this member has no leader, because it
-    /// could then miss a change.
+    /// Waits until any drain changes after revision `after`, and returns the rollout and drain
+    /// records of `host`. Waits for at most `limit`. Returns early if this member has no leader,
+    /// because it could then miss a change.
     pub(crate) async fn wait_for_drains(
         &self,
         host: &str,

@@ -23,10 +23,8 @@ const UNLOCKED_WAIT_MAX: Duration = Duration::from_secs(15);
 
 impl Service {
     /// Records the services of drained hosts, and marks the hosts as back in service when they
-    /// return. Acts only while this member is the leader.
-    ///
-    /// Returns once the cluster reaches version 6, because the rollout coordinator then takes over
-    /// this work.
+    /// return. Acts only while this member is the leader. Returns once the cluster reaches version
+    /// 6.
     pub(crate) async fn follow_returns(self: Arc<Self>, reports: Arc<Reports>) {
         let mut unlocked = BTreeMap::new();
         while !self.applied().store.has_coordinator() {

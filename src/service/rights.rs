@@ -27,7 +27,7 @@ pub(super) enum Redaction {
     /// Hide both the previous node and the current value. Used for a TTL refresh, whose result
     /// would reveal an existing value that the caller may not read.
     Value,
-    /// The previous state of those nodes that the caller may not read. Used for a transaction.
+    /// In a transaction, hide the previous state of each node that the caller may not read.
     Unreadable,
 }
 

@@ -288,8 +288,7 @@ pub(super) fn check_gap(store: &Store, api: Api, key: &str, gap: Gap) -> Result<
     Err(Refusal::Unreadable(api.label(key), grant))
 }
 
-/// Returns whether the caller may read either `key` itself or the keys below it. `key` is the key
-/// that a rollout watches.
+/// Returns whether the caller may read either `key` itself or the keys below it.
 pub(super) fn may_follow(store: &Store, caller: &Principal, api: Api, key: &str) -> bool {
     match api {
         Api::V2 => {

@@ -2,7 +2,7 @@
 //!
 //! - The hosts' status reports, which cover every hook.
 //! - The replicated rollout records, which cover only hooks with `rollout`. Unlike reports, they
-//!   survive a restart.
+//!   identify a trusted sender and survive a restart.
 
 use std::collections::BTreeMap;
 
@@ -36,8 +36,8 @@ impl Service {
     /// Lists the keys that hooks use as templates, each with one example of a hook and host that
     /// use it. Omits keys that the caller may not read.
     ///
-    /// The list is built from host reports. With access control, only reports from authenticated
-    /// hosts or root count, because a forged report could block `etcdctl apply`.
+    /// With access control, a use counts only if an authenticated host or root reported it, because
+    /// a false claim could block `etcdctl apply`.
     pub(crate) fn list_template_uses(
         &self,
         caller: &Principal,

@@ -33,8 +33,8 @@ const STEP_INTERVAL: Duration = Duration::from_secs(30);
 /// of other hooks have changed. It limits a member to about three such requests a second.
 const STEP_SPACING: Duration = Duration::from_millis(300);
 
-/// The pending long polls of hooks that wait for rollout updates. The list is bounded by the HTTP
-/// listener's limit on concurrent requests.
+/// The pending long polls of hooks and reboots. Each belongs to an HTTP request, so the listener's
+/// limits bound their number.
 #[derive(Default)]
 pub(super) struct TurnWatchers {
     watchers: Mutex<Vec<TurnWatcher>>,
@@ -146,7 +146,8 @@ impl Service {
     }
 
     /// Waits until the rollout records have changed since `revision`. Also returns if the access
-    /// rules or the cluster version change, or if the leader is lost.
+    /// rules or the cluster version change, or if the leader is lost. A change to only other hooks'
+    /// records may be reported later: see [`STEP_SPACING`].
     async fn wait_for_step_inputs_to_change(
         &self,
         host: &str,

@@ -31,7 +31,8 @@ impl Error {
 pub enum Code {
     /// The key to read, update or delete does not exist, for example because it has expired.
     KeyNotFound = 100,
-    /// The key does not match the request's `prevValue` or `prevIndex`.
+    /// The key does not match the request's `prevValue` or `prevIndex`. Also used when an
+    /// administrative command, such as a change of roles, conflicts with the current state.
     TestFailed = 101,
     /// The node is a directory, and a file is required.
     NotFile = 102,

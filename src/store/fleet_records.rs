@@ -108,7 +108,8 @@ impl FleetRecords {
     }
 
     /// Lists the hosts that others may have to wait for, even without sharing a rollout. These
-    /// hosts are out of service after a drain, have a queued reboot, or run a service instance.
+    /// hosts are drained or not yet back in service, have a queued reboot, or run a service
+    /// instance.
     pub(crate) fn list_awaited_hosts(&self) -> Vec<&String> {
         match self {
             Self::Legacy(records) => records

@@ -203,7 +203,7 @@ impl Store {
         self.applied.is_closed(id)
     }
 
-    /// Returns the ids of the members that were removed from the cluster, in ascending order.
+    /// Returns the ids of the members that the store remembers as removed, in ascending order.
     pub fn removed_ids(&self) -> impl Iterator<Item = MemberId> {
         self.applied.closed()
     }

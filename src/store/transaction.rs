@@ -138,7 +138,7 @@ impl Outcome {
         }
     }
 
-    /// Returns the event of a single-key command, or `None` for a transaction.
+    /// Returns the command's event, or `None` for a transaction.
     pub fn event(&self) -> Option<&Arc<Event>> {
         match self {
             Self::Event(event) => Some(event),

@@ -4,12 +4,12 @@
 //! key belongs to the announcer that wrote it last, and the other neither renews nor removes it.
 
 /// The minimum amount by which restoring a backup is assumed to advance the v2 index or v3
-/// revision. A restore derives both from the clock, and this value corresponds to one second of
-/// revisions.
+/// revision. A restore derives both from the clock. This value is one second's worth of revisions,
+/// because the revision is the slower of the two to grow.
 ///
 /// After a restore, a key that was written at least this far behind the current index is assumed to
 /// come from the backup. In a busy cluster, this can misjudge a running announcer's key. That
-/// announcer then writes its key again at once.
+/// announcer then loses its key, and writes it again at once.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The state in which an announcer finds its key when it reads it.

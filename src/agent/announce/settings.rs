@@ -22,11 +22,11 @@ pub(crate) enum Kind {
     Text,
     Api,
     Boolean,
-    /// A duration in seconds, within the range `SECONDS`.
+    /// A duration in seconds, within the range [`SECONDS`].
     Seconds,
     /// A delay in seconds, within the range [`DELAYS`].
     Delay,
-    /// A count of health checks, within the range `CHECKS`.
+    /// A count of health checks, within the range [`CHECKS`].
     Checks,
 }
 

@@ -67,7 +67,8 @@ pub(super) struct Settling<'a> {
     /// Whether the announcer has stopped waiting for load balancers' hooks to apply the key change.
     /// Only the `stop-delay` is then left to wait for.
     is_confirmed: Cell<bool>,
-    /// Whether the announcer is waiting only for failing hooks to apply the change of its key.
+    /// Whether all hooks that the announcer still waits for are failing. If so, `wait_before_exit`
+    /// stops waiting for them.
     is_stuck: watch::Sender<bool>,
 }
 
@@ -88,8 +89,8 @@ impl<'a> Settling<'a> {
         }
     }
 
-    /// Starts waiting until the hooks that read the key, such as a load balancer's hook, have
-    /// applied the change at `index`. Replaces any earlier wait.
+    /// Starts waiting until the hooks that read the key have applied the change at `index`.
+    /// Replaces any earlier wait.
     pub(super) fn begin(&self, transition: Transition, index: u64) {
         let made_at = Instant::now();
         self.follower_wait_started.set(made_at);
@@ -196,8 +197,7 @@ impl<'a> Settling<'a> {
         }
     }
 
-    /// Fetches the progress of the hooks that watch the announced key, such as a load balancer's
-    /// hook. Retries until a member responds.
+    /// Fetches the progress of the hooks that read the key. Retries until a member responds.
     ///
     /// Returns `None` if the request is unsupported or denied. The announcer then waits only for
     /// its configured stop delay.

@@ -51,8 +51,8 @@ impl SharedRenewal {
         self.due.take()
     }
 
-    /// Renews the key through the local daemon, which batches the renewals of all announcers on
-    /// this host. Returns `None` if the announcer must renew the key directly.
+    /// Renews the key in the local daemon's batch. Returns `None` if the announcer must renew the
+    /// key directly.
     pub(super) async fn renew(
         &mut self,
         client: &Client,

@@ -113,9 +113,9 @@ impl<'a> AnnouncerStatus<'a> {
     fn update(&self, change: impl FnOnce(&mut Item)) {
         change(&mut self.item.borrow_mut());
 
-        // Clear `is_settling` (waiting for load balancers to add the service) while the cluster is
-        // unreachable. A reboot waits for that flag to clear, and would be blocked for the whole
-        // outage.
+        // Clear `is_settling` (waiting for load balancers to add or drop the service) while the
+        // cluster is unreachable. A reboot waits for that flag to clear, and would be blocked for
+        // the whole outage.
         let mut item = self.item.borrow().clone();
         item.is_settling &= item.state != CUT_OFF;
         self.publisher.set(Items {

@@ -165,8 +165,7 @@ pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
     })
 }
 
-/// Reads the valid, unexpired lease files, sorted by hook name. A hook writes a lease file to keep
-/// services from being announced.
+/// Reads the valid, unexpired lease files, sorted by hook name.
 pub(super) fn list_leases(directory: &Path) -> Vec<Lease> {
     if !is_protected_directory(directory) {
         return Vec::new();
@@ -235,8 +234,7 @@ impl LeaseFile {
     }
 }
 
-/// Periodically renews the lease file that keeps a hook's services from being announced. Returns
-/// once `file` holds `None`.
+/// Periodically renews a lease file, until its hook releases or abandons the lease.
 async fn renew(file: Arc<Mutex<Option<LeaseFile>>>) {
     loop {
         sleep(RENEWAL_INTERVAL).await;

@@ -11,7 +11,7 @@ use super::v3;
 use crate::client::error_code::NOT_FOUND;
 use crate::client::{Client, Error, Get};
 
-/// The timeout for one lookup of the hook's keys under the other API or another spelling.
+/// The timeout for checking whether one path has any keys.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns a warning if `subject` has no keys, but matching keys exist in the other keyspace (v2 or

@@ -41,8 +41,7 @@ pub(super) fn report(
     print: PrintLine,
 ) {
     let before = notify.update(name, |status| {
-        // A hook is put on hold when its cluster was replaced. Clear its reported index, which
-        // belongs to the previous cluster.
+        // Clear the reported index, because it belongs to the previous cluster.
         if hold.is_some() {
             status.index = None;
         }

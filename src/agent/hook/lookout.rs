@@ -77,9 +77,8 @@ impl Lookout {
         }
     }
 
-    /// Records whether the hook currently finds no keys. While it finds none, a background task
-    /// checks whether the keys exist in the other keyspace (v2 or v3), or with the leading slash
-    /// added or removed.
+    /// Records whether the hook appears to have no keys. The background check for a misconfigured
+    /// `key` runs only while this is true.
     pub(super) fn set_empty(&self, is_empty: bool) {
         self.is_empty
             .send_if_modified(|known| std::mem::replace(known, is_empty) != is_empty);
@@ -136,9 +135,8 @@ impl Reporter {
             }
 
             self.warn(|status| &mut status.elsewhere, None);
-            // Rate-limit the search for keys that were written to the wrong place, such as the
-            // other keyspace. A search starts whenever the watched directory becomes empty, which
-            // is frequent if the directory is a work queue.
+            // Rate-limit the searches. One starts whenever the watched directory becomes empty,
+            // which is frequent if the directory is a work queue.
             sleep(SEARCH_AFTER).await;
         }
     }

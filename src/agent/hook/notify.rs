@@ -23,8 +23,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// The placeholder hook name under which `exec-watch` records its status.
 pub(super) const EXEC_WATCH: &str = "";
 
-/// The reporter that publishes the status of this process's hooks to systemd, the status files and
-/// the local daemon.
+/// The status reporter for this process's hooks, or for `exec-watch`.
 pub(super) struct Notify {
     /// The names of the hooks whose watches are still starting. systemd is sent `READY=1` once this
     /// set becomes empty.

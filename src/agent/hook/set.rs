@@ -68,7 +68,7 @@ pub(super) struct Changes {
     clock: Interval,
     /// The name, inode, ctime and size of each hook file at the last reload.
     read: Vec<String>,
-    /// The name, inode, ctime and size of each hook file at the last poll, for detecting edits.
+    /// The same details as in `read`, but from the last poll.
     last: Vec<String>,
 }
 

@@ -136,8 +136,9 @@ impl<'c> QueueNode<'c> {
 
         loop {
             if now() >= self.renew_at {
-                // Give `renew` at least half a TTL to succeed. The deadline may almost have passed
-                // if a leader election delayed the creation of this process's key.
+                // Extend the deadline, so that `renew` does not give up at once. The deadline may
+                // almost have passed if a leader election delayed the creation of this process's
+                // key.
                 self.deadline = self.deadline.max(now() + self.ttl / 2);
                 self.renew().await?;
             }

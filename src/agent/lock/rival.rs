@@ -27,8 +27,8 @@ const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_
 /// a request during a leader election.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The number of consecutive read failures that are needed before the error is shown to the user.
-/// Applies to reading the lock's queue in the other keyspace (v3 for a v2 lock, and vice versa).
+/// The number of consecutive failures to read the lock's queue in the other keyspace, after which
+/// the error is shown to the user.
 const FAILURES_MAX: u32 = 5;
 
 /// An error in checking whether the same lock is held or awaited in the other keyspace (v3 for a v2
@@ -64,8 +64,7 @@ pub(crate) struct Rivals {
     polling: Backoff,
     failures: u32,
     /// Whether any process was ever seen queueing for this lock in the other keyspace. If so, the
-    /// command must wait while that keyspace is unreadable. If not, a failed read only causes a
-    /// warning.
+    /// command must wait while that keyspace is inaccessible, instead of starting with a warning.
     has_seen_any: bool,
     last_line: String,
 }
@@ -150,7 +149,7 @@ impl Rivals {
         }
     }
 
-    /// Reads the holders and waiters of the same lock in the other keyspace (v2 or v3).
+    /// Reads the head of each queue for the same lock in the other keyspace (v2 or v3).
     ///
     /// Falls back to the local daemon's socket if the configured endpoints give no access to that
     /// keyspace. For example, after a migration from etcd, only the local socket serves v2.

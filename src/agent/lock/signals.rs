@@ -40,7 +40,7 @@ impl Signals {
         Ok(signals)
     }
 
-    /// Adds handlers for the terminal job control signals, `SIGWINCH` and `SIGCHLD`. Called just
+    /// Adds handlers for `SIGWINCH`, `SIGCHLD` and the terminal's job control signals. Called just
     /// before the command starts.
     pub(super) fn add_job_control(&mut self) -> Result<(), LockError> {
         self.add([SIGTSTP, SIGTTIN, SIGTTOU, SIGWINCH, SIGCHLD].map(|signal| signal as i32))

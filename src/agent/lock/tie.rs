@@ -1,15 +1,15 @@
 //! Decides who gets a lock when processes wait for it in both the v2 and the v3 keyspace.
 //!
 //! The process at the head of each keyspace's queue is a *contender*. No transaction spans both
-//! keyspaces, so each contender reads the other queue after it has joined its own. If there are two
-//! contenders, at least one of them therefore sees the other.
+//! keyspaces, so each contender reads the other queue after it has reached the head of its own. If
+//! there are two contenders, at least one of them therefore sees the other.
 //!
 //! - A contender runs only if every contender that it sees has yielded to it.
 //! - To yield, a contender writes `after=ID` into its key's value. This is a promise not to run
 //!   while contender `ID` exists.
 //! - A v2 contender yields once, to the first v3 contenders that it sees. Any later v3 contender
 //!   yields to the v2 contender. This prevents deadlock, and makes the keyspaces alternate.
-//! - Programs other than `etcdctl` never yield, so `etcdctl` waits for them.
+//! - Other programs, including etcd's own `etcdctl`, never yield, so this program waits for them.
 
 use crate::agent::hook::Api;
 

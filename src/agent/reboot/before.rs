@@ -313,8 +313,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(Some(RebootPause::Nothing))
     }
 
-    /// Waits for a failing hook, such as a load balancer's, to stop sending traffic to this host.
-    /// After `follower_grace`, cancels this reboot attempt to free the reboot lock.
+    /// Waits for a failing hook, such as a load balancer's, to recover and apply the withdrawal of
+    /// this host's services. After `follower_grace`, cancels this attempt to free the reboot lock.
     async fn wait_for_failing_follower(&mut self, failure: &str) -> Result<(), RebootFailure> {
         let command = format_override(self.own.label(), None);
         self.progress

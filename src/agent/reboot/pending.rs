@@ -25,8 +25,8 @@ pub(super) struct Pending {
     format: u32,
     /// The boot id at the time when the reboot was requested.
     pub(super) boot: String,
-    /// Whether it is too late to call the reboot off. It is set just before systemd is told to
-    /// reboot.
+    /// Whether systemd may have been told to reboot. It is set just before that request, and
+    /// reverted if the request fails.
     pub(super) is_committed: bool,
     /// The machine id under which this host takes the lock.
     pub(super) id: String,

@@ -13,9 +13,9 @@ use crate::fleet::rollout::to_service_keys;
 /// Announcers and lock holders that remain are stopped by the shutdown.
 const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
 
-/// How long a reboot waits, after `stop-delay`, for a load balancer's hook to confirm a service's
-/// withdrawal. The reboot then proceeds with a warning. This timeout does not apply if the
-/// confirmation is mandatory.
+/// The time that a reboot waits, after `stop-delay`, for a hook such as a load balancer's to
+/// confirm a service's withdrawal. The reboot then proceeds with a warning. This timeout does not
+/// apply if the confirmation is mandatory.
 const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a reboot still waits for while the host is being drained.

@@ -40,7 +40,7 @@ pub enum Error {
     Mask {
         /// The unit's full name, such as `etcd.service`.
         unit: String,
-        /// The error from linking the unit file to `/dev/null`.
+        /// The cause, such as a read-only unit directory.
         error: io::Error,
     },
     /// The symbolic link or empty file that masks a unit cannot be removed.
@@ -64,13 +64,12 @@ pub enum Error {
     /// steps.
     #[error("cannot add SSH keys of {user}: {error}")]
     Keys {
-        /// The login name of the user whose `authorized_keys` could not be updated.
+        /// The user's login name, such as `core`.
         user: String,
         /// The error from accessing the user's `.ssh` directory or `authorized_keys` file.
         error: io::Error,
     },
-    /// Spawning a program or waiting for it failed, for example because the program is not
-    /// installed.
+    /// Spawning a program or waiting for it failed.
     #[error("cannot run {command}: {error}")]
     Start {
         /// The program and its arguments, joined by spaces.
@@ -78,8 +77,7 @@ pub enum Error {
         /// The operating system's error, such as `NotFound` for a missing program.
         error: io::Error,
     },
-    /// A program such as `systemctl` or `useradd` exited with a nonzero status, or was killed by a
-    /// signal.
+    /// A program such as `systemctl` or `useradd` ran, but failed.
     #[error("{command} failed: {status}")]
     Command {
         /// The program and its arguments, joined by spaces.

@@ -106,8 +106,8 @@ pub(super) fn check(document: &Document, report: &mut Report) {
     warn_if_unused(document, report);
 }
 
-/// Warns about a credential that has no effect without another option, such as `join-token` without
-/// `proxy`. This is only a warning, because the OS image may set that option.
+/// Warns about a credential whose required option is missing, such as `join-token` without `proxy`.
+/// This is only a warning, because the OS image may set that option.
 fn warn_if_unused(document: &Document, report: &mut Report) {
     for (credential, variable, message) in [
         (

@@ -78,8 +78,8 @@ pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Resul
     Ok(data::check(root, &service.values, &next)?)
 }
 
-/// Adds steps to `plan` that save the cloud-config in `user_data` on the host, and reapply it at
-/// every boot.
+/// Adds steps to `plan` that save the cloud-config from `user_data` on the host, so that every
+/// later boot applies it again.
 pub(super) fn keep_document(plan: &mut Plan, user_data: &[u8]) -> Result<(), Refusal> {
     let content = match embedded::extract(user_data) {
         Some(document) if document.has_rival => return Err(Refusal::TwoSections),

@@ -62,8 +62,8 @@ impl Plan {
         self.queue_hook_services(hooks);
     }
 
-    /// Writes the file that tells this host to load hooks from keys (`coreos.hooks-from`). If the
-    /// document lacks that setting, removes the file that an earlier document generated.
+    /// Writes the file that tells this host to load hooks from keys (`coreos.hooks-from`). If that
+    /// setting is missing or empty, removes the file that an earlier document generated.
     ///
     /// `etcd-hooks.service` is not restarted, because it reloads the file automatically.
     pub(in crate::cloud_config) fn add_hooks_from(

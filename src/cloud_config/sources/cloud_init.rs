@@ -82,10 +82,11 @@ fn is_meant_as_document(given: &[u8]) -> bool {
 }
 
 /// Returns whether cloud-init has dropped the `write_files` item that holds oxetcd's cloud-config.
-/// `given` is the original user-data, and `merged` is cloud-init's output.
+/// `given` is the original user-data (a template or MIME message), and `merged` is cloud-init's
+/// output.
 ///
-/// The item is dropped if its MIME part is not valid YAML, or if a later part replaces the
-/// `write_files` list.
+/// The item is dropped if its part of the user-data is not valid YAML, or if a later part replaces
+/// the `write_files` list.
 fn has_lost_document(given: &[u8], merged: &[u8]) -> bool {
     let unpacked = form::gunzip(given, form::DOCUMENT_BYTES_MAX);
     let text = String::from_utf8_lossy(unpacked.as_deref().unwrap_or(given)).replace('\r', "");

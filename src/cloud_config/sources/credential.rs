@@ -1,5 +1,6 @@
-//! Loads the cloud-config from a systemd credential. Uses cloud-init's user-data instead if the
-//! credential is missing, or is an unedited copy of the document in the user-data.
+//! Loads the cloud-config from a systemd credential, or from cloud-init's user-data if the
+//! credential is missing. Also prefers the user-data if the credential was copied from it and never
+//! edited, because that copy may be stale.
 
 use std::path::Path;
 

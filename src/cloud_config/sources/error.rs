@@ -14,7 +14,7 @@ pub enum SourceError {
     /// user-data.
     #[error("cannot read {path}: {error}")]
     Read {
-        /// The file that was being loaded, such as the cloud-config or cloud-init's user-data.
+        /// The path that cannot be read.
         path: PathBuf,
         /// The cause, such as a denied permission.
         error: io::Error,

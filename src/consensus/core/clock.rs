@@ -47,9 +47,9 @@ impl Clock {
 
     /// Adjusts this clock to `reading`, a timestamp sent by the leader of `term`.
     ///
-    /// In a new term, adopts `reading` even if that sets the clock back. Key deadlines follow the
-    /// leader's clock, so a member whose clock stayed ahead would expire keys early once it became
-    /// leader.
+    /// In a new term, adopts `reading` even if that sets the clock back, as can happen after a
+    /// restart. Key deadlines follow the leader's clock, so a member whose clock stayed ahead would
+    /// expire keys early once it became leader.
     ///
     /// Within a term, sets the clock back only enough to correct drift, because an old timestamp
     /// usually means a delayed message.

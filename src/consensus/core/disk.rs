@@ -74,9 +74,9 @@ impl Core {
         }
 
         if is_stalled && self.leads() {
-            // This leader's disk has stalled, so transfer leadership to a voter that has synced
-            // more of the log. If this leader has no unsynced entries, no voter can be ahead, so
-            // accept any voter.
+            // Transfer leadership to a voter that has synced more of the log, which shows that the
+            // voter's disk is faster. If this leader's disk is stuck with no unsynced entries, no
+            // voter can be ahead, so accept any voter.
             let log = &self.raft.raft.raft_log;
             let is_idle = self.disk.is_stuck && log.persisted == log.last_index();
             let beyond = if is_idle { 0 } else { log.persisted };
@@ -112,8 +112,8 @@ impl Core {
         self.disk.is_stuck = is_stuck;
     }
 
-    /// Records how many bytes are left for log entries while the disk is nearly full. `None` means
-    /// that the disk has enough space.
+    /// Records how many bytes of preallocated WAL space are left for entries while the disk is
+    /// full. `None` means that the disk is not full.
     pub fn log_space(&mut self, left: Option<u64>) {
         self.disk.space = left;
         if left.is_some() {

@@ -11,9 +11,9 @@ use super::Core;
 use crate::store::mvcc::{Keyspace, Revision};
 use crate::store::{ClusterTime, Store};
 
-/// The divisor of the quota that gives the minimum size of history worth compacting. That minimum
-/// is capped at `LAG_BYTES / 2`. Without a minimum, a nearly full store would be compacted after
-/// every write.
+/// The divisor of the quota that gives the minimum size of history worth compacting to free space.
+/// That minimum is capped at `LAG_BYTES / 2`. Without a minimum, a nearly full store would be
+/// compacted after every write.
 const QUOTA_SHARE_MIN: u64 = 64;
 
 /// The maximum bytes of old key versions that are exempt from the quota. The exemption leaves room

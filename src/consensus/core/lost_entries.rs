@@ -24,7 +24,7 @@ const ABSTENTION_TIMEOUTS: u32 = 3;
 /// How long this member must be without a leader before it reports that its Raft log lacks
 /// committed entries.
 const REPORT_AFTER: Duration = Duration::from_secs(5);
-/// The interval between repeated warnings that this member's log lacks committed entries.
+/// The interval between repeated reports that this member's Raft log lacks committed entries.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
 /// What peers have reported as committed, used to detect entries missing from the local log.
@@ -63,8 +63,9 @@ impl Core {
 
     /// Logs an error periodically while there is no leader and this member lacks committed entries.
     ///
-    /// The member does not recover by itself, because that would lose acknowledged writes. An
-    /// operator can accept the loss by restarting the member.
+    /// The member keeps waiting for a leader that has the entries, because going on without them
+    /// would lose acknowledged writes. An operator can accept the loss by restarting the member,
+    /// which then forgets that entries are missing.
     pub(super) fn report_missing_entries(&mut self, now: Duration) {
         let (term, index) = self.known_entries.committed;
         if self.leader().is_some() || self.last_entry() >= (term, index) {

@@ -16,8 +16,8 @@ use crate::consensus::message::{Body, Forwarded, Message};
 use crate::store::mvcc::{self, Operation};
 use crate::store::{ClusterTime, Command, CommandId, WallTime, codec};
 
-/// The maximum drift between the cluster's clock and wall time before the leader corrects their
-/// stored offset. It exceeds the usual clock skew between hosts.
+/// The maximum error in the stored offset between the cluster clock and wall time. The leader
+/// corrects larger errors. The limit exceeds the usual clock skew between hosts.
 const WALL_CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
 
 impl Core {
@@ -217,8 +217,8 @@ impl Core {
         let term = self.term();
         let reading = self.stamp(now);
         let compaction = self.choose_compaction(reading).map(Operation::Compact);
-        // Always follow a compaction with `Operation::Maintain`, which frees the memory of the
-        // compacted versions.
+        // Always follow a compaction with `Operation::Maintain`, which starts to free the memory of
+        // the compacted versions.
         let is_due = compaction.is_some()
             || (self.applier).with_store(|store| store.needs_maintenance(term, reading));
         if !is_due {

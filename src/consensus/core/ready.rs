@@ -15,8 +15,8 @@ use crate::consensus::pending::ready::PendingReady;
 use crate::wal::{Batch, SnapshotMeta};
 
 impl Core {
-    /// Returns the next work for the driver, or `None` if there is nothing to do. After each input
-    /// to the core, call this repeatedly until it returns `None`.
+    /// Returns the next work for the driver, or `None` if there is nothing to do. Call this
+    /// repeatedly until it returns `None`, and pass no input to the core between those calls.
     pub fn work(&mut self, now: Duration) -> Option<Work> {
         self.deliver();
         self.follow_leader(now);

@@ -33,7 +33,8 @@ pub struct Work {
     /// The members with their current peer URLs. `None` if the list is unchanged.
     pub members: Option<Vec<Member>>,
     /// The IDs of all removed members, so that the transport can notify them. Set only after the
-    /// removal is on disk, so that a crash cannot undo a removal that was already announced.
+    /// removal is on disk, so that a crash cannot make this member forget a removal that it has
+    /// announced.
     pub removed_ids: Option<Vec<MemberId>>,
 }
 

@@ -30,11 +30,11 @@ const RECORD_BYTES_MAX: usize = 4 << 20;
 /// The interval between two checks for space on a full disk.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The idle time after which a *witness* is appended to the WAL. A witness is a marker record which
-/// shows that the entries before it were synced.
+/// The idle time after which a witness record is appended to the WAL, to show that the entries
+/// before it were synced.
 ///
-/// A commit index record shows the same. With the default heartbeat interval, one is written before
-/// this delay ends, so no extra sync is needed for a witness.
+/// A commit index record shows the same. With the default heartbeat interval, that record is
+/// written before this delay ends, so no extra sync is needed for a witness.
 const WITNESS_DELAY: Duration = Duration::from_millis(300);
 
 /// The receiver for the result of the WAL thread's final write, after the driver has ended.

@@ -234,8 +234,8 @@ impl Changes {
     }
 
     /// Records that the entry at `index` was applied, and responds to the proposed membership
-    /// change if its index has been reached. If `id` is not the proposal's command ID, a new leader
-    /// has overwritten the entry, and the change fails.
+    /// change if its index has been reached. The change fails if `id` is not the proposal's command
+    /// ID, which means that the proposal was dropped or overwritten.
     pub(crate) fn set_applied(&mut self, index: u64, id: Option<CommandId>) {
         let Some(proposed) = self.proposed.take_if(|proposed| proposed.index <= index) else {
             return;

@@ -8,14 +8,13 @@ use std::collections::VecDeque;
 
 use crate::consensus::message::Message;
 
-/// The batches of work from the raft crate (`Ready`) whose writes are not on disk yet, oldest
-/// first.
+/// The `Ready`s whose writes are not on disk yet, oldest first.
 #[derive(Default)]
 pub(crate) struct PendingReadies {
     pending: VecDeque<PendingReady>,
 }
 
-/// A `Ready` (a batch of work from the raft crate) that is waiting for the WAL to be synced.
+/// A `Ready` that is waiting for the WAL to be synced.
 pub(crate) struct PendingReady {
     /// The sequence number that the raft crate gave the `Ready`.
     pub(crate) number: u64,

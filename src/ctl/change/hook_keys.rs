@@ -111,7 +111,7 @@ impl HookGroups {
         Ok(changed)
     }
 
-    /// Lists the hook prefixes, with their hosts, below which `wanted` defines at least one hook.
+    /// Lists the groups (a hook prefix and its hosts) in which `wanted` defines at least one hook.
     fn list_used(&self, wanted: &WantedKeys) -> impl Iterator<Item = &HookGroup> {
         let groups = self.0.iter();
         groups.filter(|group| wanted.keys.iter().any(|(key, _)| has_key(group, key)))

@@ -28,8 +28,7 @@ pub(crate) fn command() -> Command {
     Accept::command()
 }
 
-/// Runs `etcdctl hook accept`. A hook pauses if it finds a new cluster that lacks its keys. This
-/// command resumes such hooks, and prints their names.
+/// Resumes the paused hooks in the state `directory`, and prints their names.
 pub(crate) fn run(
     global: &GlobalOptions,
     matches: &ArgMatches,

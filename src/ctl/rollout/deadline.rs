@@ -87,7 +87,7 @@ impl WaitDeadline {
     }
 
     /// Returns whether the deadline has passed. Unless `--timeout` was given, first extends the
-    /// deadline if a host is still applying the change.
+    /// deadline if a reachable host is still applying the change.
     pub(super) async fn check(
         &mut self,
         session: &Session,
@@ -125,7 +125,7 @@ impl WaitDeadline {
 
 /// Returns whether a step that has its own timeout is still in progress. There are two such steps:
 ///
-/// - A hook that has no `rollout` setting is applying a change or rolling back.
+/// - A hook outside any rollout is applying a change or rolling back.
 /// - The coordinator is waiting for a service to become healthy.
 fn has_running_step(overview: &Overview, hooks: &[HookResult], idle: Duration) -> bool {
     let is_running = list_unregistered(overview, hooks)

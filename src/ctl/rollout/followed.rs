@@ -360,8 +360,8 @@ impl FollowedChange {
                 return explain::describe_step(session, halt);
             }
 
-            // The halt does not include the failed command's output yet, so fetch the output from
-            // the host's status report.
+            // Fetch the failed command's output from the host's status report. The halt can lack
+            // that output, because it may be recorded before the report arrives.
             return detail_hook(session, hook, halt.index).await;
         }
 

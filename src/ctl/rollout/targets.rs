@@ -224,9 +224,8 @@ impl WaitTargets {
         is_silent && !has_halted
     }
 
-    /// Lists the hooks without `rollout` that have not applied the keys: those that are pending or
-    /// have failed. A hook whose host has stopped reporting is included too, unless it is in
-    /// `left_out`.
+    /// Lists the hooks that are not registered in any rollout, and are pending or have failed. A
+    /// hook whose host has stopped reporting is included too, unless it is in `left_out`.
     pub(super) fn list_unfinished_hooks(&self, overview: &Overview) -> Vec<&HookResult> {
         let mut hooks = list_unregistered(overview, &self.hooks);
         hooks.retain(|hook| {

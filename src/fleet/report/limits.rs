@@ -33,8 +33,8 @@ impl Items {
             }
         };
 
-        // Drop all failures except the latest one first. A client that is waiting for a change
-        // still needs the latest failure.
+        // Drop the older failures first, because a client that is waiting for a change still needs
+        // the latest failure.
         let mut hooks = Vec::from_iter(&mut self.hooks);
         hooks.sort_by_key(|hook| hook.failure.as_ref().map(|failure| failure.time));
         let earlier_count = hooks.len().saturating_sub(1);

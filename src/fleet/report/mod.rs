@@ -140,13 +140,13 @@ pub(crate) struct Item {
     /// release 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) api: Option<Api>,
-    /// The time that load balancers get to apply a change of the service's key (`--stop-delay`), in
-    /// seconds.
+    /// The minimum time that load balancers get to apply a change of the service's key
+    /// (`--stop-delay`), in seconds.
     #[serde(default, rename = "stopDelay", skip_serializing_if = "Option::is_none")]
     pub(crate) stop_delay: Option<u64>,
     /// Whether load balancers may still be catching up with the last write or removal of the
-    /// service's key. True during `stop_delay`, and until the hooks that watch the key have applied
-    /// the change.
+    /// service's key. True during `stop_delay`, and while the announcer waits for a hook that
+    /// watches the key.
     #[serde(
         default,
         rename = "isSettling",

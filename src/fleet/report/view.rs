@@ -96,7 +96,7 @@ pub(crate) enum Role {
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Presence {
     Reporting,
-    /// The host has sent no report recently.
+    /// This member knows of no recent report from the host.
     Silent,
     /// The host is a member whose release is too old to send reports.
     Unknown,

@@ -86,8 +86,8 @@ pub(crate) enum Change {
         /// The host's announced keys. `None` below cluster version 5, or if the caller is not authenticated as the host.
         services: Option<Vec<String>>,
     },
-    /// Removes a host from all rollouts, and ends its drains. If the host has halted a rollout, the
-    /// halt stays in effect, unless the hook had never succeeded on that host.
+    /// Removes a host from all rollouts, and ends its drains. A rollout that the host has halted
+    /// normally stays halted for the remaining hosts.
     Forget(String),
     Reboot(RebootRequest),
     /// Revokes a host's turns and its queued reboot, so that no other host waits for it.

@@ -62,8 +62,8 @@ pub(crate) struct StepOutput {
     pub(crate) text: String,
     /// The last journal lines of the units in the hook's `services`.
     pub(crate) journal: String,
-    /// Whether users who may read the hook's keys may also read this output (`show-output:
-    /// readers`). If false, only root may read it.
+    /// Whether the hook has `show-output: readers`, which shows this output to users who may read
+    /// the hook's keys. If false, only root may read it.
     pub(crate) is_for_readers: bool,
 }
 
@@ -153,15 +153,16 @@ pub(crate) struct TurnTerms {
     /// another instance can take their traffic. They are in the normalized form that
     /// `to_service_keys` returns.
     pub(crate) replaceable: Vec<String>,
-    /// Whether any service on the host was down before the turn. That service may be unrelated to
-    /// the hook, so the hook then runs `verify` before the change to find out.
+    /// Whether a service that may be unrelated to the hook was down on the host before the turn. If
+    /// so, the hook runs `verify` before the change, to learn whether its own service was already
+    /// down.
     pub(crate) is_degraded: bool,
     /// Whether root has overridden the safety checks, so that the change proceeds even if a load balancer's hook is failing.
     pub(crate) is_overridden: bool,
 }
 
-/// The reason why a host is waiting for its turn. Sent from cluster version 6 on. It uses strings
-/// instead of an enum, so that older clients can display reasons that are added later.
+/// The reason why a turn, a reboot or a drain must wait. Sent from cluster version 6 on. It uses
+/// strings instead of an enum, so that older clients can display reasons that are added later.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct ListedBlocker {

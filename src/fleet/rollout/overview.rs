@@ -107,9 +107,9 @@ pub(crate) struct ListedHalt {
     pub(crate) is_output_withheld: bool,
     #[serde(default)]
     pub(crate) is_proven: bool,
-    /// Whether the failure is blamed on a new or edited hook file rather than on the keys. If so,
-    /// the halt blocks only the hosts that have the same hook file, or a file suspected of the same
-    /// mistake.
+    /// Whether a new or edited hook file is to blame. The keys are not, because they work with a
+    /// different hook file. If set, the halt blocks only the hosts that have the failed file, or a
+    /// file suspected of the same mistake.
     #[serde(default)]
     pub(crate) is_of_file: bool,
     /// The `etcdctl` command that ends the halt, for display in the web console.
@@ -193,7 +193,7 @@ pub(crate) struct OwnRecords {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) taken_over: Vec<String>,
     /// The service keys that load balancers and other watching hooks must drop before the host
-    /// reboots. The keys have no `v3:` prefix and no leading slash.
+    /// reboots. The keys are normalized by `to_service_keys`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) needs_followers: Vec<String>,
     /// Whether rollout turns and reboots share one queue. True from cluster version 5 on.

@@ -24,8 +24,7 @@ impl Note {
     }
 }
 
-/// The value of the reboot lock: a counting semaphore in locksmith's format. Its slots have no TTL,
-/// so they stay taken until they are released.
+/// A counting semaphore. Its slots have no TTL, so they stay taken until they are released.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Semaphore {
     /// The free slots; negative if the maximum was lowered below the number of holders.

@@ -256,8 +256,8 @@ pub(crate) enum Obstacle {
     Recursive { host: String },
     /// The requesting host is drained for a reboot.
     Rebooting,
-    /// The `at-once` limit is reached, because `host` is out of service. `host` can be the
-    /// requesting host itself, if another hook is running there.
+    /// `host` is out of service, and the `at-once` limit allows no more hosts to be taken out. If
+    /// another hook is running on the requesting host, `host` is the requesting host itself.
     Out { host: String, cause: OutCause },
     /// The requester runs the last announced instance of `service`. It must wait until the instance
     /// on `host` is back in service.

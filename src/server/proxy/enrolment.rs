@@ -47,11 +47,11 @@ const INTERVAL: Duration = Duration::from_secs(15);
 /// more often than `INTERVAL`.
 const OLD_MEMBER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The interval between enrolment requests while the worker is refused or cannot reach a member.
+/// The interval between check-ins while the worker is refused or cannot reach a member.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The timeout for a worker's enrolment or heartbeat request. It is longer than the timeout that
-/// the member applies to the request.
+/// The timeout for one check-in. It is longer than the timeout that the member applies to the
+/// request.
 const TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The format version of the enrolment file in the data directory.
@@ -186,8 +186,8 @@ impl Enrolment {
         &self.record.name
     }
 
-    /// Returns a receiver for the error of the worker's latest periodic enrolment request. The
-    /// value is `None` after a success.
+    /// Returns a receiver for the error of the latest check-in. The value is `None` after a
+    /// success.
     pub(super) fn refusal(&self) -> watch::Receiver<Option<String>> {
         self.refusal.subscribe()
     }
@@ -338,8 +338,8 @@ impl Enrolment {
         self.send(connect(address, &self.tls).await?, None).await
     }
 
-    /// Sends this worker's enrolment or heartbeat request. `connection` is a dedicated enrolment
-    /// connection, which members accept even from hosts that are not enrolled.
+    /// Sends a check-in over a dedicated connection, which a member serves even if this host is not
+    /// enrolled.
     async fn send(
         &self,
         mut connection: Connection,
@@ -397,8 +397,8 @@ impl Enrolment {
     }
 }
 
-/// Parses the response to a worker's periodic enrolment request. Fails if the server neither
-/// accepted nor refused the worker, for example because the server is not a member.
+/// Parses the response to a check-in. Fails if the server neither accepted nor refused the worker,
+/// for example because the server is not a member.
 fn read_verdict(status: StatusCode, body: &[u8]) -> io::Result<Verdict> {
     let verdict: Verdict = serde_json::from_slice(body).unwrap_or_default();
     if status.is_success() || status.is_client_error() {

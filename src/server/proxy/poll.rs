@@ -46,8 +46,8 @@ impl Polled {
     }
 }
 
-/// The context for one round of polling members, in which a worker chooses the member to forward
-/// requests to.
+/// The state shared by one round of polls, in which a worker or standby chooses the member to
+/// forward requests to.
 #[derive(Clone, Copy)]
 pub(super) struct Poller<'a> {
     pub(super) upstream: &'a Upstream,

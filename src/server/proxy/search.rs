@@ -13,8 +13,8 @@ use crate::cluster::Address;
 use crate::membership::client::list_reasons;
 use crate::net::liveness::Freshness;
 
-/// How long to wait for each remaining member once an unhealthy member has responded. The limit
-/// keeps an unresponsive member from stalling the search for a healthy one.
+/// How long to wait for each further response once an unhealthy member has responded. The limit
+/// keeps an unresponsive member from delaying the next health check.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
 /// The store index from which a cluster counts as recovered or restored, rather than newly founded.

@@ -1,5 +1,5 @@
-//! Chooses the member to which a worker forwards requests, and the order in which it fails over to
-//! the other members.
+//! Maintains the *route* of a worker or standby: the member to which it forwards requests, followed
+//! by the other members in failover order.
 //!
 //! The tracker discovers the members, polls the member in use, and saves the member list for the
 //! next start.
@@ -68,8 +68,8 @@ pub(in crate::server) struct Tracker {
     /// ignored.
     sources: u32,
     recorded: Value,
-    /// Whether this worker has reached a cluster since it started. If so, it refuses a cluster with
-    /// a different ID, unless that cluster results from a recovery or restore.
+    /// Whether this process has reached its cluster. If so, it refuses a cluster with a different
+    /// ID, unless that cluster results from a recovery or restore.
     is_pinned: bool,
     /// Whether the last check found a healthy member.
     is_healthy: bool,

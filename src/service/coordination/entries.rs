@@ -69,8 +69,8 @@ fn split(
         .documents
         .sort_by_key(|(name, _)| decisive.contains(name));
 
-    // Fill the parts from back to front, so that the records just sorted to the end share the final
-    // part, and are committed together.
+    // Fill the parts from back to front, so that the `decisive` records share the final part and
+    // are committed together.
     let mut parts = Vec::new();
     let mut bytes = 0;
     for position in (0..update.documents.len()).rev() {

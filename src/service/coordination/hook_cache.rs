@@ -10,7 +10,7 @@ use crate::membership::reports::Reports;
 use crate::service::observations::observe_hooks;
 use crate::store::Store;
 
-/// A cache of the state hooks that [`observe_hooks`] last extracted from the hosts' status reports.
+/// The last result of [`observe_hooks`].
 #[derive(Default)]
 pub(super) struct HookCache {
     hooks: HookReports,

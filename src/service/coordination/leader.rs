@@ -177,7 +177,7 @@ impl LeaderCoordinator {
             };
         }
 
-        // Spawn a task, so that the lock on `current` is held until the decision is committed.
+        // Spawn a task, so that the lock on `current` is held while the log entry is in flight.
         // Without the task, a client disconnect would drop this future and release the lock early.
         let author = find_author();
         let deciding = tokio::spawn(async move {
@@ -265,7 +265,7 @@ impl LeaderCoordinator {
         current.coordinator.decide(state, &observed, request)
     }
 
-    /// Commits a coordinator decision to the Raft log.
+    /// Commits one log entry of a coordinator decision.
     ///
     /// After a timeout, the entry may still be applied. That is safe: applying it raises the
     /// revision of the records, so any later decision based on the old revision is rejected.

@@ -135,7 +135,7 @@ impl Claim {
     /// Commits a transaction built with [`Claim::with_reads`].
     ///
     /// The write is tracked in `self.writes`, because it may be applied even after the request is
-    /// cancelled or times out. Its key must then be removed from the lock or election queue.
+    /// cancelled or times out. The write must then be withdrawn.
     async fn write(&mut self, caller: &Principal, op: Op) -> Result<Option<Written>, V3Error> {
         op.validate(self.queue.service.limits.txn_ops)?;
         let operation = Operation::Kv(op);

@@ -21,7 +21,7 @@ const DEFAULT_TTL: i64 = 60;
 impl Service {
     /// Adds a key to the queue of the lock or election `name`, and waits until the key is first.
     /// Returns `None` if the key is deleted before then, for example because its lease expires. If
-    /// this call fails or is cancelled, it leaves the queue.
+    /// this call fails or is cancelled, its [`Claim`] is withdrawn.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         caller: &Principal,

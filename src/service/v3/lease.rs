@@ -43,7 +43,8 @@ impl Service {
     }
 
     /// Renews the leases in `ids`, in one log entry if possible. Duplicate ids are ignored. On
-    /// failure, returns the error together with the renewals that succeeded before it.
+    /// failure, returns the error together with the renewed leases that precede the failed lease in
+    /// `ids`.
     pub(crate) async fn renew_all(
         &self,
         caller: &Principal,

@@ -9,8 +9,8 @@
 //! such cases:
 //!
 //! - **Every call that wrote the key was abandoned.** To make this detectable, an abandoned call
-//!   records its key versions in [`WITHDRAWN`]. It skips that if it was the only writer. A call
-//!   that got the lock is never withdrawn.
+//!   records its key versions in [`WITHDRAWN`]. If it was the only writer, it just removes the key.
+//!   A call that got the lock is never withdrawn.
 //! - **The key reaches the head of the queue, and no call claims it.** This happens if a member
 //!   dies during a call. A waiting call claims a shared key by writing it again. Older members and
 //!   client libraries take the lock without that write. To rule them out, every version of the key
@@ -57,11 +57,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// calls. It is stored in the v2 tree under [`WITHDRAWN`].
 #[derive(Clone, Copy)]
 enum Record {
-    /// The client abandoned the lock or election request that wrote this version of the queue key.
+    /// The call that wrote this version of the key was abandoned.
     Withdrawn(i64),
-    /// The lock or election request that wrote this version of the queue key is still waiting. When
-    /// the key reaches the head of the queue, the request takes the lock or leadership by writing
-    /// the key again.
+    /// The call that wrote this version of the key is still waiting. If the key is shared, the call
+    /// will claim it with another write once it reaches the head of the queue.
     Waiting(i64),
     /// The key was removed because it reached the head of the queue, and no waiting call took the
     /// lock or leadership.
@@ -75,8 +74,8 @@ pub(super) struct Writes {
     pub(super) done: Vec<Written>,
     /// The write in flight. It resolves to `None` if it finds that the queue key was deleted.
     pub(super) pending: Option<BoxFuture<'static, Result<Option<Written>, V3Error>>>,
-    /// A guard that delays the member's shutdown until this call has removed its key from the lock
-    /// or election queue.
+    /// A guard that delays the member's shutdown until these writes are withdrawn, so that no
+    /// abandoned key is left in the queue.
     pub(super) stop_delay: Option<StopDelay>,
 }
 

@@ -87,8 +87,8 @@ impl Store {
     }
 
     /// Returns an unused path for the next in-order key (`POST`) of `directory`. The name is
-    /// normally the next store index. A higher number is used if that name is taken, for example in
-    /// a directory copied from another cluster.
+    /// normally the next store index. A higher number may be needed if a client has chosen such
+    /// names itself, or if the directory was copied from another cluster.
     fn next_in_order(&self, directory: &Path) -> Result<Path, Error> {
         let path = |number| {
             let path = directory.child(&name_in_order(number));

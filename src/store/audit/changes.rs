@@ -152,7 +152,8 @@ impl Store {
     }
 
     /// Returns whether a v2 key at or below `root` was removed after the index `after`. Considers
-    /// only keys that had no TTL and that satisfy `is_wanted`.
+    /// only keys that had no TTL and that satisfy `is_wanted`. Misses a removal that is no longer
+    /// in the event history.
     fn has_removed_node(&self, root: Path, after: u64, is_wanted: &dyn Fn(&[u8]) -> bool) -> bool {
         let is_wanted_removal = |event: &Event| {
             let Some(before) = event

@@ -57,8 +57,7 @@ pub(super) struct KnownPrefixes {
 /// The state that only a [`HistoryCommand`](super::HistoryCommand) changes.
 #[derive(Clone, Default)]
 pub(super) struct AuditHead {
-    /// For each keyspace, indexed by [`Api`]: which prefixes are audited, which are secret, and
-    /// which applied file manages each.
+    /// The per-prefix settings of each keyspace, indexed by [`Api`].
     pub(super) prefixes: [KnownPrefixes; 2],
     /// The idempotency tokens and results of recent commands, oldest first.
     pub(super) results: Vector<([u64; 2], AppliedChange)>,

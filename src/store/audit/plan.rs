@@ -116,7 +116,7 @@ impl Store {
     }
 
     /// Plans a write that leaves a hook definition unchanged, but records `caller` as its
-    /// authenticated author. Hosts run only hooks that have such an author.
+    /// authenticated author. Hosts trust a hook from a key only if it has such an author.
     ///
     /// Returns `None` if `key` defines no hook, if it already has an authenticated author, or if
     /// `caller` does not qualify as one.

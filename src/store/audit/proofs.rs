@@ -2,8 +2,9 @@
 //! access control was on.
 //!
 //! Proofs exist from cluster version 6 on, and are created only for keys whose changes the audit
-//! log records. A proof covers one version of its key, so each later write needs a new proof.
-//! Proofs are stored separately from the audit records, and outlive them.
+//! log records. A proof covers one version of its key, so a later write invalidates the proof
+//! unless that write renews it. Proofs are stored separately from the audit records, and outlive
+//! them.
 
 use std::collections::BTreeSet;
 
@@ -26,8 +27,8 @@ pub(super) struct Proofs {
     hash: u64,
 }
 
-/// A key's state before and after a client write other than `apply` or `undo`. The two states may
-/// be equal.
+/// A key's state before and after a write other than `apply` or `undo`. The two states may be
+/// equal.
 pub(super) struct WrittenKey {
     pub(super) key: ByteString,
     pub(super) before: Option<StoredKey>,
@@ -86,8 +87,8 @@ impl Store {
         self.has_coordinator() && self.access.enabled && *caller != Principal::Anonymous
     }
 
-    /// Lists the keys that `record` is about to change, keeping only those whose current value was
-    /// written by an authenticated caller.
+    /// Lists the keys that `record` is about to change, keeping only those whose current value is
+    /// known to have an authenticated author.
     pub(super) fn list_proven(&self, record: &AuditRecord) -> BTreeSet<ByteString> {
         let keys = record.keys.iter().map(|diff| &diff.key);
         keys.filter(|key| self.has_proven_value(record.api, key))
@@ -117,8 +118,8 @@ impl Store {
         }
     }
 
-    /// Records for each written key whether its writer was authenticated. Used for writes other
-    /// than `apply` and `undo`. Returns the keys whose previous value had an authenticated writer.
+    /// Records for each written key whether its value has an authenticated author. Used for writes
+    /// other than `apply` and `undo`. Returns the keys whose previous value had such an author.
     pub(super) fn prove_write(
         &mut self,
         api: Api,
@@ -158,8 +159,7 @@ impl Store {
         proven_before
     }
 
-    /// Removes the authorship records of keys that have since been overwritten or deleted. An
-    /// authorship record shows that an authenticated caller wrote a key's value. Only keys outside
+    /// Removes the proofs of keys that have since been overwritten or deleted. Only keys outside
     /// the audit log's tracked prefixes are examined.
     pub(super) fn drop_stale_proofs(&mut self, api: Api) {
         let proofs = self.audit.proofs[api as usize].clone();

@@ -1,9 +1,9 @@
 //! Records ordinary writes (not `apply` or `undo`) in the audit log, if their keys are below a
 //! prefix that the audit log tracks.
 //!
-//! To save space, a member attaches the author to a write only if the write may change a tracked
-//! key. If a prefix becomes tracked while a write is in flight, the author is missing. The store
-//! then refuses the write, and the member proposes it again with the author.
+//! A member attaches the author to a write only if the write may change a tracked key, so other
+//! writes have no overhead. If a prefix becomes tracked while a write is in flight, the author is
+//! missing. The store then refuses the write, and the member proposes it again with the author.
 
 use std::sync::Arc;
 
@@ -240,8 +240,8 @@ impl Store {
         Ok(reply)
     }
 
-    /// Records for each written key whether its writer was authenticated. Returns an audit record
-    /// of the keys that changed.
+    /// Records for each written key whether its value has an authenticated author. Returns an audit
+    /// record of the keys that changed.
     fn settle_write(
         &mut self,
         api: Api,

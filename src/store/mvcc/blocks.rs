@@ -46,6 +46,7 @@ impl<T> Blocks<T> {
         }
     }
 
+    /// Removes the blocks that begin before `revision`, even if they end after it.
     pub(super) fn remove_before(&mut self, revision: i64) {
         if self.open.is_some_and(|(first, _)| first < revision) {
             self.open = None;

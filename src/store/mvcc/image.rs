@@ -197,7 +197,8 @@ pub(in crate::store) struct Decoder {
 pub(in crate::store) struct Tally {
     pub(in crate::store) keys: usize,
     pub(in crate::store) leases: usize,
-    /// The keys that were written at exactly the last compacted revision (`Keyspace::swept`).
+    /// The keys that were written at exactly `Keyspace::swept`, the revision up to which compaction
+    /// has freed memory.
     put_at_sweep: BTreeSet<Bytes>,
 }
 

@@ -112,7 +112,8 @@ impl WatchStream {
         }
     }
 
-    /// Creates a watch, and returns its id. `latest` is the member's current keyspace.
+    /// Creates a watch, and returns its id. `latest` is the member's current keyspace, here and in
+    /// the other methods.
     ///
     /// # Errors
     ///
@@ -211,8 +212,9 @@ impl WatchStream {
         !self.behind.is_empty() || self.progress.is_some()
     }
 
-    /// Returns the next response for a watch that is behind, if there is one. Each call scans only
-    /// a limited number of changes.
+    /// Scans a limited number of changes for the next watch that is behind, and returns the
+    /// response to send, if any. Even after `None`, more work may remain: see
+    /// [`WatchStream::has_backlog`].
     ///
     /// `synced` must be the keyspace from the last [`WatchStream::sync`], and no other method may
     /// have been called since.
@@ -232,7 +234,7 @@ impl WatchStream {
         let cursor = watch.cursor.take()?;
 
         // Read from a pre-compaction snapshot if compaction has freed data that this watch needs.
-        // That includes the last compacted revision (`swept`): its changes remain, but the previous
+        // That includes `cursor == swept`: the changes of that revision remain, but the previous
         // values for `prev_kv` are gone.
         let retained = if cursor <= synced.swept {
             self.index.lock().find_retained(self.id, cursor)
@@ -315,8 +317,8 @@ impl Watch {
     }
 
     fn add_event(&self, keyspace: &Keyspace, kv: &Arc<KeyValue>, step: &mut Step) {
-        // Omit the previous version if it has been compacted, even if it is still in memory. The
-        // event must not depend on how soon compacted versions are freed.
+        // Omit the previous version if it was compacted before this watch was created, even if it
+        // is still in memory. The event must not depend on how soon compacted versions are freed.
         let has_previous = self.spec.prev_kv && kv.version != 1 && kv.mod_revision > self.compacted;
         let previous = has_previous.then(|| keyspace.versions.get_at(&kv.key, kv.mod_revision - 1));
         let previous = previous.flatten().cloned();

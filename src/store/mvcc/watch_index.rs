@@ -85,7 +85,7 @@ impl Marks {
 }
 
 impl WatchIndex {
-    /// Flags the watches that have new changes to read, and wakes their streams. Wakes all streams
+    /// Marks the watches that have new changes to read, and wakes their streams. Wakes all streams
     /// if the access rules changed.
     pub(crate) fn advance(&self, store: &Store) {
         let mut index = self.lock_at(store.keyspace());
@@ -123,14 +123,13 @@ impl WatchIndex {
         index.retained.push((keyspace, index.now));
     }
 
-    /// Advances the clock, and removes the expired keyspace snapshots. A snapshot is kept briefly
-    /// after each compaction, so that lagging watches can catch up.
+    /// Advances the clock, and removes the expired keyspace snapshots.
     ///
     /// Returns the removed snapshots, because dropping them here could be slow.
     pub(crate) fn tick(&self, now: Duration) -> Vec<Arc<Keyspace>> {
         let mut index = self.lock();
         // Use the previous tick's time instead of `now`. After a long pause of this process, the
-        // watches then get one more tick to read the copies before they expire.
+        // watches then get one more tick to read the snapshots before they expire.
         let before = std::mem::replace(&mut index.now, now);
         let expired = (index.retained).extract_if(.., |(_, since)| before >= *since + RETAINED_FOR);
         expired.map(|(keyspace, _)| keyspace).collect()
@@ -142,7 +141,7 @@ impl WatchIndex {
         (index.streams.len(), index.watches)
     }
 
-    /// Locks the watch index, and flags the watches whose keys have changed since the index was
+    /// Locks the watch index, and marks the watches whose keys have changed since the index was
     /// last updated. `keyspace` must be this member's current keyspace.
     pub(super) fn lock_at(&self, keyspace: &Keyspace) -> MutexGuard<'_, Index> {
         let mut index = self.lock();

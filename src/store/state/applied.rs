@@ -5,7 +5,7 @@ use imbl::OrdMap;
 use crate::cluster::MemberId;
 use crate::store::CommandId;
 
-/// The maximum number of ranges that record which of a member's commands were applied. At the
+/// The maximum number of ranges that record which of a member's commands were applied. Above the
 /// limit, the two oldest ranges are merged. If a command from the gap between them still arrives,
 /// it is dropped as a duplicate.
 pub(crate) const RUNS_MAX: usize = 16_384;
@@ -50,12 +50,13 @@ impl Applied {
         self.remember(member, Runs::unit(0, u64::MAX));
     }
 
-    /// Returns whether `member` was removed from the cluster, so that all its commands are skipped.
+    /// Returns whether `member` is remembered as removed, in which case all its commands are
+    /// skipped.
     pub(crate) fn is_closed(&self, member: MemberId) -> bool {
         self.members.get(&member).is_some_and(is_all)
     }
 
-    /// Returns the ids of the members that were removed from the cluster, in ascending order.
+    /// Returns the ids of the members that are remembered as removed, in ascending order.
     pub(crate) fn closed(&self) -> impl Iterator<Item = MemberId> {
         let closed = self.members.iter().filter(|(_, runs)| is_all(runs));
         closed.map(|(&member, _)| member)

@@ -97,7 +97,7 @@ impl IdempotencyCache {
     }
 
     /// Returns whether `request` can be appended to the cache without duplicating an idempotency
-    /// key or breaking the chronological order.
+    /// key or breaking the chronological order of its queue.
     pub(crate) fn is_next(&self, request: &AnsweredRequest) -> bool {
         let last = self.queues[self.queue_of(request)].by_age.back();
         last.is_none_or(|(last, _)| last.time <= request.time) && self.find(&request.key).is_none()

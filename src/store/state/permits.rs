@@ -17,8 +17,8 @@ pub(crate) enum Origin {
     Etcd3Forming,
     /// The cluster was formed with etcd 3's configuration options, or from etcd 3's data.
     Etcd3,
-    /// Formed from etcd 3's options or data, but a minority of the initial voters has not joined
-    /// yet. All outstanding permits to join as a voter belong to those hosts.
+    /// Formed from etcd 3's options or data, while some of the initial voters had yet to join. In
+    /// this state, any remaining permit to join as a voter belongs to one of those hosts.
     Etcd3Incomplete,
 }
 

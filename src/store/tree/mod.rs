@@ -156,7 +156,7 @@ impl Tree {
     /// # Errors
     ///
     /// [`Code::NotDirectory`]: an ancestor of `path` holds a value instead of being a directory.
-    /// Nothing is created.
+    /// The error reports that ancestor and `index`. Nothing is created.
     pub(super) fn create_parents(&mut self, path: &Path, index: u64) -> Result<(), Error> {
         let Some(parent) = path.parent() else {
             return Ok(());

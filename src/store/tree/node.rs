@@ -10,7 +10,8 @@ pub(crate) struct Node {
     pub(crate) value: Option<Value>,
     /// The store index at which the node was created.
     pub(crate) created: u64,
-    /// The store index of the node's last change. For a directory, this always equals `created`.
+    /// The store index of the node's last change. A directory keeps its initial index, even if its
+    /// TTL or its children change.
     pub(crate) modified: u64,
     /// The time at which the node expires.
     pub(crate) deadline: Option<ClusterTime>,

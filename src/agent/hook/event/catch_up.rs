@@ -162,9 +162,9 @@ pub(super) async fn audit(
         return Ok(listing);
     }
 
-    // Use the history to find the deletions that the watch may still deliver. If the history is
-    // unreadable, assume that it will deliver them all. That is safe: the watch then fails too, and
-    // the hook rereads all keys.
+    // Exempt a missing key from the audit if the history shows that the watch may still deliver its
+    // deletion. If the history is unreadable, exempt all missing keys. That is safe, because the
+    // watch then fails too, and the hook rereads all keys.
     if subject.api == Api::V3 {
         if let Ok(range) = v3::read(client, subject, handled).await
             && range.coverage == listing.coverage

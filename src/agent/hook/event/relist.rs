@@ -225,8 +225,8 @@ impl Listing {
                 return known.is_some_and(|known| known.index <= handled);
             }
 
-            // Compare value digests instead of indexes, because a TTL refresh raises the index
-            // without changing the value.
+            // Compare value digests instead of indices, because a TTL refresh raises the index but
+            // produces no watch event.
             let differs =
                 |known: &Version| known.digest.is_some() && known.digest != self.digest(node);
             !node.dir && node.modified_index <= handled && known.is_none_or(differs)

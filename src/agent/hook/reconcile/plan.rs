@@ -369,8 +369,8 @@ impl FilePlan {
         })
     }
 
-    /// Returns the paths at which the hook creates files: `dest`, and a temporary file in
-    /// `check_dir` if that is set. Their parent directories must exist.
+    /// Returns one path in each directory that must exist: `dest`, and a placeholder name in
+    /// `check_dir` if that is set.
     pub(super) fn list_places(&self) -> impl Iterator<Item = PathBuf> {
         let checked = self
             .check_dir

@@ -32,7 +32,7 @@ impl Default for Wait {
     }
 }
 
-/// The debounce state of pending key changes: when the first one arrived, and when to apply them.
+/// The debounce state of pending changes: when the first one arrived, and when to apply them.
 #[derive(Clone, Copy, Debug)]
 struct Changed {
     first: Instant,
@@ -42,7 +42,7 @@ struct Changed {
 /// A failed attempt that is waiting for its retry.
 #[derive(Clone, Debug)]
 struct Failed {
-    /// The digest of the rendered files that could not be applied, or of the rendering error.
+    /// The digest of the rendering error.
     digest: String,
     tries: u32,
     retry_at: Instant,
@@ -65,7 +65,7 @@ impl Schedule {
         }
     }
 
-    /// Records a change of the keys, and schedules an attempt to apply it after the debounce delay.
+    /// Records a change of the keys or files, and schedules a rendering after the debounce delay.
     pub(super) fn mark_changed(&mut self, now: Instant) {
         let first = self.changed.map_or(now, |changed| changed.first);
         let due = (now + self.wait.min).min(first + self.wait.max);

@@ -30,8 +30,9 @@ pub(super) enum UntriedSteps {
 }
 
 impl StatePlan {
-    /// Returns the keys to watch. These are the hook's configured keys and, for a hook that is
-    /// defined in a key, that key too.
+    /// Returns the keys to watch: the hook's configured keys, and the key that stores its
+    /// definition, if any. That key is omitted if the others cover it, or the host may no longer
+    /// read it.
     pub(in crate::agent::hook) fn watched_subjects(&self) -> Vec<Subject> {
         let mut subjects = self.subjects();
 
@@ -125,9 +126,9 @@ impl StatePlan {
         self.previous = Some(Arc::new(previous));
     }
 
-    /// Returns whether the hook must restart because its edited definition has now succeeded. Until
-    /// that success, the hook runs with the rollout and rollback settings of the previous
-    /// definition.
+    /// Returns whether the hook must restart to drop the rollout and rollback settings that it
+    /// inherited from its previous definition. That is due once the edited definition has
+    /// succeeded.
     pub(super) fn has_finished_transition(&self, record: &RenderRecord) -> bool {
         let has_inherited = self.at_once != self.hook.at_once
             || self.rolls_back != self.hook.rolls_back
@@ -174,8 +175,8 @@ impl StatePlan {
         match record.hook.as_ref().map(|passed| passed.parse()) {
             Some(Ok(passed)) => compare(&passed, &self.hook),
             Some(Err(_)) => UntriedSteps::Command,
-            // If no version of the hook has succeeded yet, run its checks but not its command. A
-            // new hook can then take over a running service without restarting it.
+            // If no version of the hook has succeeded yet, require only its checks. A new hook that
+            // changes no file can then take over a running service without restarting it.
             None if has_checks(&self.hook) => UntriedSteps::Checks,
             None => UntriedSteps::None,
         }

@@ -216,7 +216,7 @@ pub enum ProblemKind {
         /// The most similar valid key, offered as a suggestion.
         nearest: Option<&'static str>,
     },
-    /// The file omits a setting that has no default. Holds the setting's name.
+    /// The file omits a required setting. Holds the setting's name.
     MissingKey(&'static str),
     /// A setting that is valid only for the other kind of hook (event or state).
     OtherKind(&'static str, HookKind),

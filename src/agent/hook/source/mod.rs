@@ -95,8 +95,8 @@ impl KeyHooks {
             self.follow(prefixes);
         }
 
-        // Choose the hooks to run again even if the prefixes are unchanged. A local hook file,
-        // which overrides a hook from a key, may have been added or removed.
+        // Repeat the selection even if the prefixes are unchanged. A local hook file, which
+        // overrides a hook from a key, may have been added or removed.
         self.choose_hooks();
     }
 

@@ -124,9 +124,9 @@ pub(crate) struct HookStatus {
     /// Whether this process holds the lock of the hook's state file, and so owns the status file.
     #[serde(skip)]
     pub(crate) has_lock: bool,
-    /// The hook's keys and progress, for the announcers that wait for it. Set only for a hook that
-    /// watches service announcements, such as a load balancer's. Its `is_failing` field is filled
-    /// in later, by [`HookStatus::to_follower`].
+    /// The hook's keys and progress, for the announcers that wait for it, as they do for a load
+    /// balancer's hook. Set for each state hook that has neither `rollout` nor `follower: false`.
+    /// [`HookStatus::to_follower`] fills in `is_failing`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
     /// The keys and rollout progress of a state hook. Obstacles such as a lost connection are not

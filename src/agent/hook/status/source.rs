@@ -35,8 +35,8 @@ impl HookStatus {
         self.is_outdated && self.source_obstacle.is_some()
     }
 
-    /// Describes why this hook's new definition is unusable, if that has paused the hook.
-    /// Otherwise, describes the host's problems with loading hook definitions from keys, if any.
+    /// Describes why this hook's new definition is unusable, if that has paused the hook. For the
+    /// special `hooks-from` status, describes any problems with loading definitions from keys.
     pub(super) fn describe_source(&self) -> Option<String> {
         if self.is_suspended() {
             let obstacle = self.source_obstacle.as_ref()?;

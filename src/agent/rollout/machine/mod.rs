@@ -138,8 +138,8 @@ pub(crate) struct Machine {
     /// The reason why the last change could not begin. It is cleared by the next request for a turn.
     inability: Option<String>,
     facts: HookFacts,
-    /// The ID of the latest request to reread the keys that this hook has acknowledged. `etcdctl
-    /// rollout wait` makes these requests.
+    /// The revision of the latest request to reread the hook file and keys that this hook has
+    /// acknowledged to the cluster. `etcdctl rollout wait` makes such requests.
     confirmed: u64,
     news: Option<QueueStatus>,
     seen: u64,
@@ -239,8 +239,8 @@ impl Machine {
         self.target = Some(target);
     }
 
-    /// Discards the files that were waiting to be applied. Called when the hook is paused because
-    /// its cluster was replaced.
+    /// Forgets which version of the keys to apply. Called while the hook is paused because a new
+    /// cluster lacks its keys.
     ///
     /// If the hook takes part in a rollout and has no unfinished change, the host then reports that
     /// it has applied no keys.
@@ -433,8 +433,8 @@ impl Machine {
         };
 
         // A hook's first run can be rolled back if its service was running beforehand. A failed
-        // attempt may have stopped that service, which clears `target.can_roll_back`. On a retry,
-        // therefore keep the earlier attempt's value.
+        // attempt may have stopped that service, which clears `target.can_roll_back`. So allow a
+        // retry to roll back if the earlier attempt could.
         let was_live = self.may_retry_first_apply()
             && self
                 .progress

@@ -8,7 +8,7 @@ use crate::fleet::rollout::progress::HookFailure;
 
 impl Machine {
     /// Returns whether the host's files match the desired version of the keys, and no change is in
-    /// progress or awaiting a rollback.
+    /// progress or has failed without being rolled back.
     pub(crate) fn is_current(&self) -> bool {
         let has_files = self.target.as_ref().is_some_and(|target| target.is_current);
         has_files && self.progress.unfinished().is_none()
@@ -44,8 +44,8 @@ impl Machine {
             }
         };
 
-        // Extend the failure to the latest version of the keys (`target`) if that has the same
-        // values and files, because it would fail in the same way.
+        // Report the latest keys (`target`) as failed too if their values and rendered files match
+        // those of the failed attempt. Applying them would fail in the same way.
         let index = match &self.target {
             Some(target) if target.view.is_like(view) => target.view.index,
             Some(_) | None => view.index,

@@ -53,9 +53,9 @@ pub(crate) struct Observation {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServiceStatus {
     pub(crate) announcement: Announcement,
-    /// Whether the announcer is giving load balancers time to notice that it wrote or removed its
-    /// key. It waits for the configured `stop-delay`, and for the hooks that watch the key to apply
-    /// the change.
+    /// Whether the announcer has written or removed its key, and still waits for `stop-delay` or
+    /// for the hooks that watch the key. Also true if an announced service has failed its last
+    /// health check.
     pub(crate) is_settling: bool,
     /// A hook, such as a load balancer's, that watches the service's key and has not yet applied
     /// its last write or removal.
@@ -63,8 +63,8 @@ pub(crate) struct ServiceStatus {
     /// An id that differs for each start of the announcer. `None` if the announcer is older than
     /// 0.4.0.
     pub(crate) run: Option<String>,
-    /// The stop or restart request that is ending the announcer, according to systemd. `None` if
-    /// systemd reports neither.
+    /// The kind of request that stopped the announcer, or `None` unless systemd confirms that the
+    /// stop was requested.
     pub(crate) stop: Option<StopRequest>,
     pub(crate) unit: UnitProgress,
     pub(crate) is_taken_over: bool,

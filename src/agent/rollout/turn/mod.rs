@@ -38,13 +38,12 @@ const TERMS_LIFETIME: Duration = Duration::from_secs(5);
 /// The time that a connected announcer gets to remove its key.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The time after a cluster outage during which announcers, and the hooks that watch their keys,
-/// are assumed to be still catching up.
+/// The time that announcers, and the hooks that watch their keys, get to catch up after an outage
+/// of the cluster or the local daemon.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The maximum extra time that a turn waits for a cluster outage to end, or for a slow hook such as
-/// a load balancer's. During this wait, the timeout of the command or `verify` is paused, and a
-/// rollback is delayed.
+/// The maximum time for which the timeout of the command or `verify` is paused, or a rollback is
+/// delayed. Both happen during an outage, or while waiting for a hook such as a load balancer's.
 ///
 /// The wait needs a limit, because the change itself may have disconnected the host. Only a
 /// rollback would end that outage.
@@ -132,8 +131,8 @@ enum Task {
 struct PhaseClock {
     /// The elapsed time that counts towards the phase's timeout.
     spent: Duration,
-    /// How long the phase's timeout has been paused. It pauses during a cluster outage, and while
-    /// waiting for a dependent hook, such as a load balancer's.
+    /// The time for which the phase's timeout has been paused. It pauses during an outage of the
+    /// cluster or the local daemon, and while waiting for a hook such as a load balancer's.
     waited: Duration,
     /// The time counted so far towards `healthy-for`, the period for which `verify` must keep
     /// passing.
@@ -201,8 +200,8 @@ impl Turn {
         self.delay.as_ref()
     }
 
-    /// Returns whether the hook's services must currently stay unannounced. They are released only
-    /// when `verify` passes, so they stay unannounced after a failed turn.
+    /// Returns whether the hook's services must currently stay unannounced. If `verify` never
+    /// passes, this remains true after the turn has ended.
     pub(crate) fn is_withholding(&self) -> bool {
         self.plan.withholds && !self.has_verified
     }
@@ -283,8 +282,8 @@ impl Turn {
         let elapsed = now.saturating_duration_since(self.now);
         self.now = now;
 
-        // Ignore a cluster outage if the change affects no announced service, because the turn then
-        // needs nothing from the cluster.
+        // Ignore an outage if the change affects no announced service, because the turn then needs
+        // nothing from the cluster or the local daemon.
         let outage = observed.find_outage();
         let is_outage = outage.is_some() && !self.services.is_empty();
         if is_outage {
@@ -330,9 +329,9 @@ impl Turn {
     }
 
     fn is_clock_paused(&self) -> bool {
-        // The turn's timeout pauses during a cluster outage. Limit that pause to `EXTENSION_MAX`,
-        // because the change itself may have caused the outage. There is no limit while the turn is
-        // withdrawing services, or announcing the withdrawn services again.
+        // The timeout pauses during an outage, or while waiting for another hook. Limit that pause
+        // to `EXTENSION_MAX`, because the change itself may have caused the outage. There is no
+        // limit while the turn is withdrawing services, or announcing the withdrawn services again.
         let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
             || self.phase == TurnPhase::Returning && !self.plan.withholds;
         if is_extension && self.clock.waited >= EXTENSION_MAX {

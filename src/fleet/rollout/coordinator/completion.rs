@@ -159,8 +159,8 @@ fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'
     is_common.then_some(view)
 }
 
-/// Returns the version of the keys that is being rolled out. Returns `None` until a host has
-/// applied it successfully.
+/// Returns the version of the keys that is being rolled out. Returns `None` unless the rollout is
+/// running and has got past its first host (the canary).
 fn find_rolled_values(rollout: &Rollout) -> Option<&View> {
     if let RolloutState::Rolling { passed, .. } = &rollout.state {
         Some(passed)

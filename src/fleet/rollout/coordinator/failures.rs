@@ -86,8 +86,8 @@ pub(super) fn record_failure(
     }
     report.reason.clone_into(&mut failure.reason);
 
-    // Detect whether a new hook's first run broke a running service on this host. If so, the host
-    // gets the next turn, so that it is repaired before any other host changes.
+    // Detect whether a new hook's first run broke a running service on this host. If so, give the
+    // host priority, so that it is repaired before other hosts change.
     let is_first_victim = old.hook.is_new
         && phase == Phase::Failed
         && (old.has_turn() || old.priority == Priority::Canary)
@@ -251,8 +251,8 @@ fn assign_blame(
         .others(host)
         .any(|(_, other)| other.has_passed_with(view));
     if participant.hook.is_new && runs_elsewhere {
-        // The values work on other hosts, so do not halt the rollout. If this host had a working
-        // service and is rolling back, exclude the host from the rollout. It would otherwise retry
+        // The values work on other hosts, so do not blame them. If this host had a working service
+        // and is rolling back, continue the rollout without the host. It would otherwise retry
         // forever, and restart that service each time.
         let has_live_service = participant
             .state

@@ -29,8 +29,8 @@ impl Rollout {
         let wanted = request.wanted.as_ref()?;
         let hook = &participant.hook;
 
-        // Allow a retry despite a halt. A host retries only if it cannot roll back, so retrying is
-        // its only way to recover.
+        // Let a broken host retry the failed values despite a halt. `is_retry` is set only if the
+        // host has nothing to roll back to.
         let is_released = participant.priority == Priority::Released && !hook.is_new;
         if request.is_retry && !is_released {
             return None;
@@ -163,9 +163,9 @@ impl Rollout {
     /// Halts the rollout with `new`, unless another host's halt already blocks the same version of
     /// the keys.
     pub(super) fn begin_halt(&mut self, mut new: Halt) {
-        // Replace an earlier halt for the same values if it was blamed on a hook file, or came from
-        // a hook that had never succeeded. The new failure is stronger evidence that the values are
-        // bad.
+        // Replace an earlier halt for the same values if this failure is stronger evidence that the
+        // values are bad. It is if the earlier halt was blamed on a hook file, or came from a new
+        // hook while this hook has succeeded before.
         let is_weaker = |old: &Halt| old.is_of_file || old.hook.is_new && !new.hook.is_new;
         if self
             .active_halt()

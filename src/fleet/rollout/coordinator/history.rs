@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::api::Api;
 use crate::fleet::rollout::KeyScope;
 
-/// The read-only view of past key changes that the leader uses for rollout decisions.
+/// Read access to the keys and their past changes, for the leader's rollout decisions.
 pub(crate) trait ChangeHistory {
     /// Lists the changes whose ID is greater than `after`, newest first.
     fn list_changes(&self, after: u64) -> Box<dyn Iterator<Item = KeyChange> + '_>;

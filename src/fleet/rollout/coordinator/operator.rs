@@ -77,8 +77,8 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
 
 /// Removes all records of a host.
 ///
-/// If the host has halted a rollout, the halt stays in force for the remaining hosts. The exception
-/// is a halt caused by the hook's first run on this host.
+/// If the host has halted a rollout, the halt normally stays in effect for the remaining hosts. See
+/// [`unregister`] for the exceptions.
 pub(super) fn forget(state: &mut FleetState, host: &str) {
     let groups: Vec<Group> = state
         .hooks_of(host)
@@ -138,8 +138,8 @@ pub(super) fn override_wait(
     })
 }
 
-/// Returns the fleet revision at which `participant` may have started to block other hosts, or
-/// `None` if it blocks none.
+/// Returns the revision of the rollout records at which `participant` got its turn or, if it has no
+/// turn, at which its record last changed. Returns `None` if it cannot block other hosts.
 fn find_start_of_delay(participant: &Participant) -> Option<u64> {
     if let Some(turn) = participant.state.turn() {
         return Some(turn.revision);

@@ -113,7 +113,7 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
                 instance.health = Health::TakenOver;
             }
             // Recompute `had_peer` once the service's other instances are gone. The flag turns off
-            // failover detection for this instance, so it must not stay set without a peer.
+            // failover detection during a turn or a drain, so it must not stay set without a peer.
             if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }

@@ -20,8 +20,7 @@ const COMPANIONS_MAX: usize = 16;
 pub(super) struct Role<'a> {
     pub(super) state: &'a FleetState,
     pub(super) host: &'a str,
-    /// The key under which `host` announces a service that runs on one host at a time, such as a
-    /// database's primary.
+    /// The key under which `host` announces the service.
     pub(super) key: &'a str,
 }
 
@@ -115,15 +114,13 @@ pub(super) fn longest_check_period(report: Option<&ObservedHost>) -> Duration {
 }
 
 impl Role<'_> {
-    /// Returns whether this single-host service, such as a database primary, has failed over from a
-    /// previous holder.
+    /// Returns whether the service has failed over from a previous host.
     pub(super) fn has_predecessor(&self) -> bool {
         self.instances()
             .any(|instance| instance.health == Health::TakenOver)
     }
 
-    /// Returns whether this single-host service, such as a database primary, is down on its former
-    /// host and has not failed over yet.
+    /// Returns whether the service is down on its former host, and has not failed over yet.
     pub(super) fn is_vacant(&self) -> bool {
         let is_former_holder = |instance: &ServiceInstance| {
             instance.redundancy == Redundancy::Alone && !instance.health.is_passing()

@@ -285,7 +285,7 @@ fn enqueue(
         .insert(step.host.to_owned(), participant);
 }
 
-/// Grants a host the rollout turn that it has requested.
+/// Lets a host begin the change that it has requested, and gives the host a turn if it needs one.
 fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view: &View) {
     let &Step { group, host, .. } = step;
     let Some(mut participant) = state.participant(host, group).cloned() else {
@@ -347,7 +347,7 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
 /// Returns the availability of the host's services before its turn.
 ///
 /// A host that announces no services normally counts as up. It counts as down if it is still broken
-/// by an earlier failure that was blamed on the host itself.
+/// by an earlier failure that was not blamed on the change.
 fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -> Availability {
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
     let has_instance = state
@@ -369,8 +369,8 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
     availability
 }
 
-/// Records that a host has successfully applied the keys in `view`. If the host changed its files
-/// to do so, starts monitoring its services for later failures.
+/// Records that a host has successfully applied the keys in `view`. If this completes a change that
+/// the host had begun, starts monitoring its services for later failures.
 fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &HookFacts) {
     let &Step { group, host, .. } = step;
     let Some(before) = state.participant(host, group).cloned() else {

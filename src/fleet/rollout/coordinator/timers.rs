@@ -51,9 +51,8 @@ pub(super) enum Timer {
     Stalled(u64),
 }
 
-/// The timers that measure how long a condition has held. The coordinator reads a timer only while
-/// its condition holds. The first read starts the timer, and a decision that does not read it stops
-/// it.
+/// The running timers. The first read starts a timer, and a decision that does not read the timer
+/// stops it.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     now: Duration,

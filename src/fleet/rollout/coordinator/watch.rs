@@ -287,8 +287,8 @@ impl Watched<'_> {
             && timers.elapsed(self.timer(Timer::SetAside)) >= RETRY_INTERVAL
     }
 
-    /// Returns whether the host is rebooting, or one of its hooks is in a rollout turn. Either may
-    /// bring a failed service back.
+    /// Returns whether the host is rebooting, or one of its hooks is running a command in a turn.
+    /// Either may bring a failed service back.
     fn is_restarting(&self) -> bool {
         self.state.has_drain(self.host, Cause::Reboot)
             || self

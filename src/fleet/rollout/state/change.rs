@@ -12,8 +12,8 @@ use crate::fleet::rollout::{ChangeOutcome, Group, HookResult};
 pub(crate) struct ChangeRecord {
     /// The keyspace's index just before the change. Every consistent snapshot at a higher index contains the change.
     pub(crate) since: u64,
-    /// Whether the change came from an ordinary write, rather than from `etcdctl apply` or `etcdctl
-    /// undo`.
+    /// Whether the change came from an ordinary write, rather than from an `apply` or an undo
+    /// (manual or automatic).
     pub(crate) is_write: bool,
     pub(crate) undo_on_failure: bool,
     /// Whether the cluster was restored from a backup during the change. If so, a hook's failure
@@ -58,7 +58,7 @@ pub(crate) enum Trial {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replacement {
     pub(crate) id: u64,
-    /// The store index just before the overwrite. Up to this index, all values of the overwritten
+    /// The store index just before the first overwrite. Up to this index, all values of the earlier
     /// change were still in place.
     pub(crate) since: u64,
     /// Whether the later change reverted a key, by restoring the value that the earlier change had

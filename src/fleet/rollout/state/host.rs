@@ -105,7 +105,7 @@ pub(crate) enum Health {
     /// The instance is announced, but consumers such as load balancers may not have picked it up yet.
     Settling,
     /// The instance's key exists, but the service may be down: the last health check failed, or the
-    /// announcer reports a state other than "announced".
+    /// host does not report that it is announcing the key.
     Suspect,
     /// The instance's key is missing because its announcer cannot reach the cluster.
     Disconnected,

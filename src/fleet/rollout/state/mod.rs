@@ -32,7 +32,8 @@ use crate::api::Api;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct FleetState {
-    /// The version number of this whole state. It starts at 1, and increases with each update.
+    /// The revision shared by all rollout and drain records, also called the fleet revision. It
+    /// starts at 1, and increases with each update.
     #[serde(skip)]
     pub(crate) revision: u64,
     /// The revision at which any host last left a rollout. A host without a rollout record must

@@ -69,8 +69,8 @@ pub(crate) struct Participant {
     /// The keys of the service instances that have gone down since the host began its current
     /// change. The hook's command has probably restarted them.
     pub(crate) disrupted: BTreeSet<String>,
-    /// The keys that the host has stopped announcing since its last successful turn because of a
-    /// promotion, for example from replica to primary.
+    /// The keys of the services that the host gave up when it was promoted, for example from
+    /// replica to primary. Covers the time since the host's last successful turn.
     pub(crate) former_roles: BTreeSet<String>,
     /// The last value of [`super::Rollout::probe`] for which the hook has reread its file and keys.
     pub(crate) confirmed: u64,
@@ -424,7 +424,7 @@ impl Participant {
     /// Ends the host's turn, and sets its state to `Waiting`. If the host has already failed with
     /// the values in `view`, it stays in a failed state instead.
     ///
-    /// Call this only if the host reports no change in progress.
+    /// Call this only if the host reports no unfinished change.
     pub(crate) fn wait(&mut self, view: &View) {
         self.end_turn();
 
@@ -457,8 +457,8 @@ impl Participant {
             && !self.former_roles.contains(key)
     }
 
-    /// Returns whether a service has gone down since this host applied the change. The rollout may
-    /// not have halted yet.
+    /// Returns whether a monitored service is down after this host applied the change. The rollout
+    /// may not have halted yet.
     pub(crate) fn is_losing_service(&self) -> bool {
         matches!(self.watch, Some(Watch::Lost { .. } | Watch::Down { .. }))
     }
@@ -548,10 +548,8 @@ impl Participant {
         }
     }
 
-    /// Revokes the host's turn.
-    ///
-    /// A host in the `Unconfirmed` state has not reported since the cluster was restored from a
-    /// backup. It returns to its state in the backup, or to `Waiting` if that state was `Applied`.
+    /// Revokes the host's turn. An `Unconfirmed` host returns to its state in the backup, or to
+    /// `Waiting` if that state was `Applied`.
     pub(crate) fn end_turn(&mut self) {
         if let ParticipantState::Changing { turn }
         | ParticipantState::RollingBack { turn, .. }

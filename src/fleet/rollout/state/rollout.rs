@@ -145,11 +145,11 @@ impl Rollout {
         self.known_good.iter().any(|good| good.has_values_of(view))
     }
 
-    /// Returns whether the canary (the rollout's first host) has already succeeded with the change
-    /// that `participant` wants to apply.
+    /// Returns whether a host has already succeeded with the change that `participant` wants to
+    /// apply.
     ///
-    /// The canary must have applied the values in `view`. If the participant's hook file may have
-    /// been edited, the canary must also have run an edited file.
+    /// That host must have applied the values in `view`. If the participant's hook file or
+    /// templates may have been edited, that host's change must have included an edit too.
     pub(crate) fn has_tried(&self, participant: &Participant, view: &View) -> bool {
         let RolloutState::Rolling { passed, is_edit } = &self.state else {
             return false;

@@ -135,8 +135,9 @@ impl Run {
         }
     }
 
-    /// Queues changes that the hook missed earlier. Each is given the last handled index, so that
-    /// handling it does not move the point from which the watch resumes.
+    /// Queues changes that the watch will not deliver: missed changes, or the initial `get` events.
+    /// Each is given the last handled index, so that handling it does not move the point from which
+    /// the watch resumes.
     fn enqueue_past(&mut self, items: Vec<Item>) {
         let position = self.ledger.handled();
         self.backlog = items

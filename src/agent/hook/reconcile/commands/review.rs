@@ -29,7 +29,7 @@ use crate::fleet::report::is_valid_name;
 use crate::util::user_file::excerpt;
 
 /// The time limit for test-rendering the templates that a change affects. After this time, no
-/// further template is started.
+/// further rendering is started.
 const RENDERING_MAX: Duration = Duration::from_secs(30);
 
 /// The placeholder for a value that the caller may not read. It parses as a number, as a boolean

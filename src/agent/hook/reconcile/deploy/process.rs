@@ -1,5 +1,6 @@
-//! Runs a hook's command and `verify` during a rollout turn. The turn's state machine enforces the
-//! timeouts, because it sometimes needs to pause the countdown.
+//! Runs a hook's command and `verify` during a turn, in which the host applies one change or
+//! rollback. The turn's state machine enforces the timeouts, because it sometimes needs to pause
+//! the countdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +16,7 @@ use crate::agent::hook::shutdown::Stage;
 /// The interval at which a turn's state machine is polled.
 const TICK: Duration = Duration::from_millis(50);
 
-/// The child process that runs the hook's command or `verify` during a rollout turn. At most one
-/// runs at a time.
+/// The child process that runs the hook's command or `verify`. At most one runs at a time.
 pub(crate) struct TurnProcess {
     task: JoinSet<Outcome>,
     /// The shutdown signal for the child process alone. Sending it does not stop the hook.

@@ -273,8 +273,8 @@ impl Attempt {
         }
 
         if self.plan.at_once.is_some() {
-            // Forget the files saved for rollback if the hook's definition has changed. Restoring
-            // them would require the old definition's commands, which are no longer available.
+            // Forget the files saved for rollback if the key that defines the hook has changed.
+            // Restoring them would require the old definition's commands, which are not kept.
             let previous = if self.plan.is_untried(&self.record) {
                 FileSet::default()
             } else {

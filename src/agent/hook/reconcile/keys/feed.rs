@@ -20,7 +20,7 @@ pub(crate) use super::follower::FeedState;
 /// the channel is full.
 const REQUESTS_MAX: usize = 1024;
 
-/// The key watches that the hooks of this process share, indexed by the set of watched keys.
+/// The feeds that the hooks of this process share, indexed by the set of watched keys.
 #[derive(Default)]
 pub(crate) struct Feeds(RefCell<BTreeMap<Vec<Subject>, Weak<Feed>>>);
 
@@ -33,8 +33,7 @@ pub(crate) struct Feed {
 }
 
 impl Feeds {
-    /// Returns the shared subscription to the keys in `subjects`. Starts the subscription if no
-    /// hook uses it yet.
+    /// Returns the feed for the keys in `subjects`. Starts the feed if no hook uses it yet.
     pub(crate) fn subscribe(&self, client: &Arc<Client>, subjects: &[Subject]) -> Rc<Feed> {
         let mut feeds = self.0.borrow_mut();
         let known = feeds.entry(subjects.to_vec()).or_default();

@@ -43,8 +43,8 @@ pub(crate) struct TreeRequest {
 /// The state of a shared watch, as published to the hooks that use it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FeedState {
-    /// A counter that increases whenever the cached keys are updated, by a full read or by a watch
-    /// event.
+    /// A counter that tells hooks to render again. It increases when a watch event or a full read
+    /// may have changed the keys.
     pub(crate) version: u64,
     /// The store index up to which the changes of the watched keys have been received.
     pub(crate) index: u64,

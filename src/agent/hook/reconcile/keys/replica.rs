@@ -137,8 +137,8 @@ impl Replica {
         part.reached = part.reached.max(index.min(limit));
     }
 
-    /// Takes a snapshot of the keys at `index`, which every watch must have reached. Returns the
-    /// changes after `index`, which were held back until the snapshot was taken.
+    /// Takes a snapshot of the keys at `index`, which every watch must have reached. Clears
+    /// `barrier`, and returns the changes that were buffered until the snapshot was taken.
     pub(crate) fn settle(&mut self, index: u64) -> Vec<(usize, Changes)> {
         for part in &mut self.parts {
             part.tree.index = index;

@@ -129,10 +129,10 @@ pub(crate) async fn read_part(
 }
 
 /// Brings every tree in `parts` up to the store index of the last tree, by replaying events. On
-/// failure, returns the watched key of the tree that is still behind.
+/// failure, returns the watched key of the tree that could not be aligned.
 ///
-/// If `may_compare` is set, a tree is also accepted if listing its keys again gives the same
-/// result. That works without events, but misses a key that was created and deleted in between.
+/// If `may_compare` is set, lists a tree's keys again instead, and accepts the tree if they are
+/// unchanged. That works without events, but misses a key that was created and deleted in between.
 async fn align<'s>(
     client: &Arc<Client>,
     subjects: &'s [Subject],

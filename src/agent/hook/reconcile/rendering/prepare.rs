@@ -31,7 +31,7 @@ pub(crate) struct Prepared {
     pub(crate) tree: String,
     /// The digest by which a rollout identifies these keys; empty for a hook without `rollout`.
     pub(crate) state: String,
-    /// Whether the key that the hook watches is missing from the store.
+    /// Whether the hook's first watched key is missing from the store.
     pub(crate) is_missing: bool,
     /// Whether the snapshot may be incomplete, because the hook lacks read permission for some keys.
     pub(crate) is_partial: bool,
@@ -65,8 +65,8 @@ pub(crate) struct SourceCheck {
     /// The sequence number of the latest request from `etcdctl rollout wait` that this hook has
     /// answered, by rereading its file and keys.
     pub(crate) confirmed: u64,
-    /// Whether the hook file on disk differs from the running version. If so, the hook does not
-    /// tell `rollout wait` that it is up to date.
+    /// Whether a newer request from `rollout wait` stays unconfirmed, because the hook file on disk
+    /// differs from the running version.
     pub(crate) is_outdated: bool,
 }
 

@@ -167,8 +167,8 @@ pub(crate) fn check_templates(plan: &StatePlan) -> Result<Vec<String>, PrepareEr
     Ok(compile(Task::Check, templates)?)
 }
 
-/// Guesses at type mistakes from the templates' text alone, and returns warnings. Used when the
-/// hook's keys cannot be read. The hook must already have passed [`check_templates`].
+/// Guesses at type mistakes from the templates' text alone, and returns a note for each. Used when
+/// the hook's keys cannot be read. The hook must already have passed [`check_templates`].
 pub(crate) fn guess_type_mistakes(plan: &StatePlan) -> Vec<String> {
     Templates::from_plan(plan)
         .read_each(None)

@@ -24,7 +24,7 @@ use crate::agent::hook::reconcile::template::text::TEXT_BYTES_MAX;
 use crate::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
 use crate::host::extended_attributes::ExtendedAttributes;
 
-/// The format version of `<hook>.good`, which stores the files for a rollback.
+/// The version of the `NAME.good` file format.
 const FORMAT: u32 = 1;
 
 /// A snapshot of a hook's output files, by path.

@@ -1,8 +1,8 @@
 //! Keeps the files that last succeeded on all hosts of a rollout, as a rollback target.
 //!
-//! A host's newest working files were verified only on that host, and may still fail elsewhere. The
-//! host therefore keeps the previous version too. At the host's next turn, the cluster tells it
-//! which version has succeeded on all hosts.
+//! A host's last good files were verified only on that host, and may still fail later. The host
+//! therefore keeps the previous version too. At the host's next turn, the cluster tells it which
+//! version is *proven*, meaning that it has succeeded on all hosts.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
 //! Records the cluster and the keys from which a hook renders its files. If the cluster is later
-//! replaced by one that lacks those keys, the hook pauses and keeps its files.
+//! replaced by one that lacks those keys, the hook is put *on hold*: it pauses and keeps its files.
 //!
-//! The record is the file `<name>.origin`, beside the state file. It is written before the hook
+//! The record is the file `NAME.origin`, beside the state file. It is written before the hook
 //! changes any file, so it exists even if the hook's command then fails.
 
 use std::path::PathBuf;
@@ -67,8 +67,8 @@ impl Origin {
     }
 }
 
-/// Checks whether the cluster was replaced by one that lacks the hook's keys. If so, returns the
-/// details, and the hook must pause instead of applying `tree`.
+/// Returns the reason why the hook must pause instead of applying `tree`, if any. That can happen
+/// when the cluster was replaced by one that lacks the hook's keys.
 ///
 /// `files` holds the files rendered from `tree`, or `None` if rendering failed.
 pub(crate) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]>) -> Option<Hold> {

@@ -127,8 +127,8 @@ impl Journal {
     }
 }
 
-/// Returns whether new files were installed for the hook's `check`, and have been neither accepted
-/// nor reverted yet.
+/// Returns whether new files may be installed for the hook's `check` that have been neither
+/// accepted nor reverted yet.
 pub(crate) fn has_unchecked_files(plan: &StatePlan) -> bool {
     to_journal_path(plan).exists()
 }
@@ -187,8 +187,8 @@ fn restore_old_file(dest: &Path, old: OldFile) -> io::Result<()> {
         },
     }
 
-    // Remove the backup of the old file. The backup is left over if `dest` was never replaced, or
-    // if `dest` is a mount point.
+    // Remove the hard link that kept the old file. The link is left over if `dest` was never
+    // replaced, or if `dest` is a mount point.
     remove_if_exists(&kept)?;
     sync_directory_of(&target)
 }

@@ -27,7 +27,7 @@ pub(crate) const DEFINED: &str = "__defined";
 /// flag, and returns the flag's previous value.
 pub(crate) const BROKE: &str = "__broke";
 
-/// The filters whose input is converted to a string before they run.
+/// The filters that use their input as text. The input passes through [`as_text`] first.
 #[rustfmt::skip]
 const OF_TEXT: &[&str] = &[
     "b64decode", "b64encode", "basename", "capitalize", "center", "dirname", "e", "escape", "forceescape", "format",

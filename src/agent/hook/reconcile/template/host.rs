@@ -16,7 +16,7 @@ const NO_ADDRESS: &str = "host.address is not known: the etcd of this host is ol
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HostVariable(Arc<Mutex<HostFacts>>);
 
-/// The data behind the `host` template variable.
+/// The data behind the `host` template variable. The name and the address may each be unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HostFacts {
     pub(crate) name: Option<String>,

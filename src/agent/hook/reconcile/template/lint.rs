@@ -8,8 +8,8 @@ use crate::util::user_file::excerpt;
 /// Filters that return a string when they are given a string.
 const KEEP_TEXT: [&str; 7] = ["d", "default", "lower", "safe", "string", "trim", "upper"];
 
-/// Returns a warning for each condition that tests the result of `get` directly. The result is a
-/// string, so even "false" is truthy.
+/// Returns a note for each condition that tests the result of `get` without converting it. The
+/// result is a string, so even "false" is truthy.
 ///
 /// The caller must validate the template first, because this function recurses without a depth
 /// limit of its own.

@@ -1,8 +1,8 @@
 //! Tracks changes to the keys that store hook definitions.
 //!
 //! A host applies such a change in two steps: it loads the definition, and then runs the hook. The
-//! first step is tracked as a pseudo-hook named [`SOURCE_NAME`]. Once the host reports the
-//! definition as loaded, the real hook is tracked instead.
+//! first step is tracked as a pseudo-hook named [`SOURCE_NAME`]. The report that confirms the load
+//! also lists the real hook, which is tracked too from then on.
 
 use super::hooks::FleetHooks;
 use crate::fleet::hook_source::{HookSource, SOURCE_NAME};

@@ -247,15 +247,16 @@ impl<'a> Incident<'a> {
     }
 
     /// Returns whether `change` created the hook's definition key, or updated the definition of a
-    /// hook that has never succeeded. If so, no earlier change can have caused the hook's failure.
+    /// hook that has no recorded success. If so, no earlier change can have caused the hook's
+    /// failure.
     fn is_introduced_by(&self, change: &KeyChange) -> bool {
         let Some(values) = self.hook.hook_key().and_then(|key| change.keys.get(key)) else {
             return false;
         };
 
-        // Also treat the hook as new if it has never succeeded (`baseline` is 0). An existing hook
-        // gets into that state when an edit replaces its first watched key, or fixes a definition
-        // that was rejected.
+        // Also treat the hook as new if it has no recorded success (`baseline` is 0). An existing
+        // hook gets into that state when an edit replaces its first watched key, or fixes a
+        // definition that was rejected.
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }

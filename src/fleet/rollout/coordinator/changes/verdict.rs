@@ -38,18 +38,18 @@ pub(super) struct Judge<'a> {
     pub(super) evidence: &'a Evidence<'a>,
 }
 
-/// The coordinator's final judgement of a key change.
+/// The final outcome of a key change. `exceptions` lists the hooks that have not applied it.
 pub(super) struct Verdict {
     pub(super) outcome: ChangeOutcome,
     pub(super) exceptions: Vec<HookResult>,
 }
 
-/// A hook failure and its possible causes, found while deciding the outcome of a change.
+/// A hook's failure to apply keys that include the change being judged, with the possible causes.
 struct Finding<'a> {
     incident: Incident<'a>,
     suspects: Vec<Suspect>,
-    /// The reason why the change is not to blame for this failure, as a phrase that follows
-    /// "because".
+    /// The reason why this failure does not count as evidence against the change, as a phrase that
+    /// follows "because".
     excuse: Option<&'static str>,
 }
 
@@ -145,7 +145,7 @@ impl<'a> Judge<'a> {
         };
 
         // A later change has superseded this one. Still report a failure if this change alone is to
-        // blame, because the later change has then left its bad values in place.
+        // blame, because the later change has then not replaced the bad values.
         if !later.is_reversal && self.is_sole_suspect(findings) {
             return self.describe_failure(results, findings);
         }

@@ -140,7 +140,8 @@ fn update_ticket(
 }
 
 impl<'a> Queue<'a> {
-    /// Decides whether an operator may drain `host` now. The drain must wait in two cases:
+    /// Decides whether an operator may drain `host` now. Unless it is forced, the drain must wait
+    /// in two cases:
     ///
     /// - A load balancer's hook is failing.
     /// - `host` has the last healthy instance of a service, and another instance will soon be back.

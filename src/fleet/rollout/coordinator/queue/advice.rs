@@ -119,8 +119,8 @@ impl Queue<'_> {
         })
     }
 
-    /// Returns whether `blocker` needs an operator, meaning that no pending turn or reboot can
-    /// clear it. Returns false for halts and failed hosts, which are reported separately.
+    /// Returns whether `blocker` needs a repair or an operator, because no pending turn or reboot
+    /// can clear it. Returns false for halts and failed hosts, which are reported separately.
     fn is_stuck(&self, blocker: &Blocker, group: Option<&Group>) -> bool {
         match blocker {
             Blocker::FailingFollower { .. } | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,

@@ -23,7 +23,7 @@ pub(super) struct Safety<'a> {
     /// The instances in `services`, indexed by their announced keys. Several hosts may share a key.
     owners: OnceCell<BTreeMap<&'a str, Vec<Member<'a>>>>,
     /// The cached result of checking each rollout for service failures. The value is `Some` if a
-    /// service has failed on a host that already applied the change.
+    /// service is down, or may be down, on a host that already applied the change.
     pub(super) losses: RefCell<BTreeMap<&'a Group, Option<Blocker>>>,
 }
 
@@ -329,9 +329,9 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Blocks the turn or reboot `planned` if an instance that it takes down would keep getting
-    /// traffic. This happens when a hook that watches the instance's key, such as a load
-    /// balancer's, is failing.
+    /// Returns a blocker if the `planned` turn, drain or reboot would take down an instance that
+    /// keeps getting traffic. This happens when a hook that watches the instance's key, such as a
+    /// load balancer's, is failing.
     pub(super) fn check_followers(&self, planned: &Disruption<'a>) -> Option<Blocker> {
         if !Rule::FollowersConfirm.applies() {
             return None;
@@ -469,7 +469,7 @@ impl<'a> Safety<'a> {
     }
 
     /// Returns whether a new hook that affects `peer` is running for the first time, or is about to
-    /// retry a failed first run. A first run takes no rollout turn.
+    /// retry a failed first run. A first run can happen without a rollout turn.
     fn is_in_first_run(&self, peer: &Member<'a>, planned: &Disruption<'a>) -> bool {
         self.state.hooks_of(peer.host).any(|(group, participant)| {
             let will_retry = participant.is_broken() && planned.group() == Some(group);

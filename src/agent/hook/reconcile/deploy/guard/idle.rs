@@ -18,8 +18,8 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(605);
 /// The interval for checking whether this host's services have changed since the hook last reported them.
 const SERVICES_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The minimum interval between attempts to watch the rollout queue. It prevents a busy loop if the
-/// watch fails immediately.
+/// The minimum time from the start of a failed long poll until the hook's next request. It prevents
+/// a busy loop if the poll fails immediately.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 
 /// The reason why an idle hook stopped waiting for an update from the rollout queue.
@@ -66,7 +66,7 @@ impl Guard {
     }
 
     /// Long-polls until the hook's queue status changes. If the member ends the poll without a
-    /// change, the hook must resend its report. Members older than 0.4.0 do so every 30 s.
+    /// change, the hook must resend its report. Members older than 0.4.0 end the poll after 30 s.
     async fn watch_while_idle(&self) -> Wakeup {
         let Some((registration, known)) = self.registration.as_ref().zip(self.machine.news())
         else {

@@ -35,8 +35,8 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::rollout::{Action, Machine, Outcome, Progress, Status, Target};
 use crate::fleet::rollout::{RolloutStep, View};
 
-/// The delay before requesting a turn while the rendered files may be out of date, for example
-/// during a cluster outage.
+/// The interval for rechecking whether the hook may request a turn. It requests none while its
+/// rendered files may be out of date, for example during a cluster outage.
 const STALE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between two attempts to save the last good files.
@@ -52,7 +52,7 @@ pub(crate) struct Guard {
     attempt: Attempt,
     notify: Rc<Notify>,
     claims: Rc<OnceCell<Vec<File>>>,
-    /// The metadata of the files right after the hook last wrote them, so that the hook's own
+    /// The metadata of the files at the end of the hook's last change, so that the hook's own
     /// writes are not mistaken for another program's edits. `None` while the hook is applying a
     /// change.
     pub(crate) own_writes: watch::Sender<Option<Signature>>,
@@ -71,7 +71,7 @@ pub(crate) struct Guard {
     /// Whether missing files were restored, and the hook's command has yet to run for them.
     owes_command: bool,
     /// The most recently rendered files. `None` before the first rendering, and while the hook is
-    /// paused because a replacement cluster lacks its keys.
+    /// on hold because a replacement cluster lacks its keys.
     prepared: Option<Prepared>,
     is_held: bool,
     /// The files' metadata after the last successful command. Comparing against it keeps the hook

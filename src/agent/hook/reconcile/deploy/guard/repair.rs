@@ -96,11 +96,10 @@ impl Guard {
         }
     }
 
-    /// Restores the last good files if an output file is missing, such as a file in `/run` after a
-    /// reboot. Does not wait for a rollout turn.
+    /// Rolls back to the last good files if an output file is missing, such as a file in `/run`
+    /// after a reboot. Does not wait for a rollout turn.
     ///
-    /// Used only when the hook refuses to apply the current keys: the cluster was replaced, and the
-    /// new cluster lacks the hook's keys.
+    /// Used only while the hook is on hold because a replacement cluster lacks its keys.
     async fn replace_lost_files(&mut self) {
         if !std::mem::take(&mut self.is_unchecked)
             || !self.attempt.plan.rolls_back

@@ -237,8 +237,8 @@ impl Guard {
             .any(|service| service.is_affected(names, &report.items.services))
     }
 
-    /// Returns whether to test that the hook's service is running before requesting a turn. Only a
-    /// hook that has never succeeded needs this test.
+    /// Returns whether the hook must find out if its service is running before it requests a turn.
+    /// Only a hook that has never succeeded needs to.
     pub(super) fn needs_liveness_probe(&self) -> bool {
         self.attempt.record.has_never_passed()
             && !self.attempt.record.is_command_pending

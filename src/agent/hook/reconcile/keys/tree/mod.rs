@@ -152,8 +152,8 @@ impl Tree {
         }
     }
 
-    /// Sets or removes a key in this local copy only, to preview a change. Like `etcdctl apply`,
-    /// also removes directories that become empty.
+    /// Sets or removes a key in this local copy only, for example to preview a change. Like
+    /// `etcdctl apply`, also removes directories that become empty.
     pub(crate) fn assume(&mut self, key: &str, value: Option<&[u8]>, warnings: &mut Warnings) {
         let value = value.map(|value| match self.api {
             Api::V2 => Bytes::from(String::from_utf8_lossy(value).into_owned()),

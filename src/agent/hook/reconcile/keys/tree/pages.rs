@@ -23,7 +23,7 @@ const IS_RELATIVE: u8 = 2;
 const HAS_VALUE: u8 = 4;
 const IS_TRANSIENT: u8 = 8;
 
-/// A tree's nodes, in order, split into pages that the rendering process fetches on demand.
+/// A tree's nodes, in order, split into pages.
 pub(crate) struct Pages<'t> {
     tree: &'t Tree,
     pages: Vec<Vec<&'t TreeNode>>,
@@ -47,8 +47,7 @@ pub(super) struct RemoteNodes {
 struct RemotePage {
     first_depth: usize,
     first_key: String,
-    /// The page's nodes, each with its depth in the key tree. They are fetched from the parent
-    /// process on first use.
+    /// The page's nodes, each with its depth in the key tree. Unset until the page is fetched.
     nodes: OnceLock<Vec<(usize, Arc<TreeNode>)>>,
 }
 

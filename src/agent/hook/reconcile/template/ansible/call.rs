@@ -12,7 +12,7 @@ pub(super) type Function = fn(&mut Call) -> Result<Value, Error>;
 /// A table of filters or tests: each name with its implementation.
 pub(super) type Table = &'static [(&'static str, Function)];
 
-/// The input and arguments of one call to a template filter or test.
+/// The input and arguments of one call to a template filter, test or method.
 pub(super) struct Call<'a, 'template, 'engine> {
     pub(super) state: &'a mut State<'template, 'engine>,
     pub(super) name: &'a str,
@@ -105,8 +105,8 @@ impl<'a> Call<'a, '_, '_> {
         Value::from_safe_string(text)
     }
 
-    /// Returns an error that names the called filter or test. `predicate` completes the sentence,
-    /// as in "is not supported".
+    /// Returns an error that names the called filter, test or method. `predicate` completes the
+    /// sentence, as in "is not supported".
     pub(super) fn error(&self, predicate: &str) -> Error {
         invalid(format!("`{}` {predicate}", self.name))
     }

@@ -43,8 +43,8 @@ const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
 
 /// Registers the internal filters that templates call after [`translate`] has rewritten them.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    // Make the `OPERAND` filter a no-op. It normally converts the operands of `~` to strings, but
-    // in `a * b ~ c` it would convert `b` before the multiplication.
+    // Make the `OPERAND` filter a no-op. It normally checks the operands of `~`, and converts
+    // booleans to strings. In `a * b ~ c`, it would convert `b` before the multiplication.
     engine.add_filter(OPERAND, |value: Value| value);
     engine.add_filter("__text", to_operand);
     engine.add_filter("__received", receive_argument);
@@ -144,8 +144,8 @@ struct UndefinedArgument(Value);
 
 impl Object for UndefinedArgument {}
 
-/// Prepares a call's arguments as Jinja would: collections become mutable, and a macro can receive
-/// undefined values.
+/// Prepares a call's arguments as Ansible does: literal collections are copied, and a macro can
+/// receive undefined values.
 ///
 /// `operands` holds the arguments, followed by the callee. The result is in reverse order, for
 /// MiniJinja's `UnpackList` instruction.
@@ -233,8 +233,8 @@ fn prepare_summands(state: &State, left: Value, right: Value) -> Result<Value, E
     Ok(to_tuple([prepare(right)?, prepare(left)?]))
 }
 
-/// Copies the result of `+`, `*` or a slice into a new list. MiniJinja returns a lazy view, which
-/// would change if the template later modified an operand.
+/// Copies a list that results from `+`, `*` or a slice. MiniJinja returns a lazy view, which would
+/// change if the template later modified an operand.
 fn copy_list(result: Value) -> Result<Value, Error> {
     if python::is_list(&result) && !result.is_tuple() {
         return Ok(from_literal(&result.try_iter()?.collect()));

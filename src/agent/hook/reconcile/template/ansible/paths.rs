@@ -7,8 +7,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use super::call::{Call, Table};
 use super::python;
 
-/// The path and URL filters that are available both in the default syntax and under `syntax:
-/// ansible`.
+/// The path and URL filters that are available with and without `syntax: ansible`.
 pub(super) const COMMON: Table = &[
     ("path_join", join),
     ("splitext", split_extension),

@@ -103,8 +103,8 @@ fn comment(call: &mut Call) -> Result<Value, Error> {
         lines.push(end.text_or(style_end)?);
     }
 
-    // Exempt the result from the check against line breaks only if the input and arguments contain
-    // none. An injected line break could end the generated comment early.
+    // Allow the line breaks in the result only if the input and each argument either have none or
+    // are marked as safe. An injected line break could end the generated comment early.
     let text = lines.join(newline);
     let mut operands = arguments
         .iter()

@@ -21,7 +21,7 @@ pub(crate) struct RenderError {
     /// Whether the cause is a type error, such as text used as a number, or an unsupported value in
     /// `vars`.
     pub(crate) is_type_mistake: bool,
-    /// Whether the error is that the template uses an unknown filter, test or function.
+    /// Whether the rendering failed because it reached an unknown filter, test or function.
     pub(crate) is_unknown_name: bool,
     /// The warnings that were found before the error.
     pub(crate) warnings: Vec<String>,

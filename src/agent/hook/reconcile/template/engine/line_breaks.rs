@@ -49,8 +49,8 @@ pub(super) fn allow(value: &Value) -> Value {
     }
 }
 
-/// Marks the line breaks in `result` as safe to print if they can only have been copied from
-/// `operands` that are already safe.
+/// Marks the line breaks in `result` as safe to print if all `operands` are safe, and the operation
+/// only copies or formats text.
 ///
 /// `name` is the filter or method that produced `result`, or empty for an operator.
 pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {

@@ -47,7 +47,7 @@ pub(crate) use error::RenderError;
 pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
 
-/// The thresholds, in keys read and bytes written, at which a rendering counts as large.
+/// The thresholds in keys read and bytes produced. Either one makes a rendering count as large.
 ///
 /// Checking whether the order of mapping keys affects the output requires rendering twice. For
 /// large renderings, the result of this check is therefore cached.
@@ -60,8 +60,8 @@ pub(crate) type Variables = Arc<BTreeMap<String, String>>;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Options {
     pub(crate) is_ansible: bool,
-    /// Whether the hook sets `strict`. Type mistakes are then errors, and mappings keep their
-    /// written order.
+    /// Whether `strict` is on, explicitly or by default. Type mistakes are then errors, and
+    /// mappings keep their written order.
     pub(crate) is_strict: bool,
 }
 
@@ -106,7 +106,7 @@ pub(crate) struct Output {
 ///
 /// - The template is invalid, or uses a missing value.
 /// - It prints a control character that comes from a key.
-/// - It has a type mistake, and the hook sets `strict`.
+/// - It has a type mistake, and `strict` is on.
 pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
     let Input { name, options, .. } = *input;
     let mut warnings = check_header(name, input.text, options)?;

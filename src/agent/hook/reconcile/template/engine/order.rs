@@ -97,8 +97,8 @@ pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Hashes the template together with the keys of the mappings that sorting has reordered. The hash
-/// is the cache key for whether sorting changes the template's output.
+/// Returns the cache key for [`OrderVerdicts`]. It covers the template, and the keys of the
+/// reordered mappings that the template iterated over. It does not cover their values.
 pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u64 {
     let mut hasher = DefaultHasher::new();
     template.hash(&mut hasher);

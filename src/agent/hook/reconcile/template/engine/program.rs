@@ -85,7 +85,7 @@ impl<'s> Program<'s> {
     }
 
     /// Renders the template once. Returns the output, and the findings (such as warnings) that were
-    /// collected during the rendering.
+    /// collected during the rendering. Leaves this thread's trace and findings empty.
     pub(super) fn run(
         &self,
         engine: &Environment<'s>,
@@ -155,9 +155,9 @@ impl<'s> Program<'s> {
         Ok(text)
     }
 
-    /// Warns about every `if get('KEY')` whose value is a string such as `"false"`, which Jinja
-    /// treats as true. Also checks branches that this rendering skipped, because another host may
-    /// run them.
+    /// Warns about every `if get('KEY')` whose value is a string such as `"true"` or `"false"`,
+    /// because Jinja treats both as true. Also checks branches that this rendering skipped, because
+    /// another host may run them.
     fn warn_of_unreached_conditions(&self, tree: &Tree) {
         for code in self.list_code() {
             for (pc, instruction) in code.iter() {

@@ -295,8 +295,8 @@ impl<'s> Patch<'s> {
         }
     }
 
-    /// Emits `operator` with its `count` operands, followed by a call that copies the operands'
-    /// metadata, such as their source key, to the result.
+    /// Emits `operator`, followed by a call that copies the metadata of its `count` operands, such
+    /// as their source key, to the result.
     fn derive(&mut self, operator: Instruction<'s>, count: usize) {
         self.instructions
             .extend([Instruction::BuildTuple(Some(count)), Instruction::DupTop]);

@@ -187,7 +187,7 @@ impl Drop for Worker {
 
 impl Supervised<'_> {
     /// Waits for the child process to render the current template. Meanwhile, sends the child each
-    /// batch of keys that it requests.
+    /// page of keys that it requests.
     fn receive_output(&mut self, pages: &Pages<'_>) -> io::Result<Output> {
         loop {
             match wire::receive(&mut *self)? {

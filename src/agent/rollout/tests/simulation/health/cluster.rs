@@ -237,6 +237,7 @@ impl World {
         }
 
         if self.cluster.in_flight.is_none() && self.cluster.next_tick <= self.now {
+            self.cluster.next_tick = self.now + TICK_INTERVAL;
             self.decide(None);
             if self.cluster.replica.version() == 5 {
                 self.propose_returns();
@@ -298,7 +299,6 @@ impl World {
             Err(Refusal::Unknown | Refusal::NotWaiting(_) | Refusal::OldVersion) => return,
             Err(refusal) => panic!("{request:?} was refused: {refusal}"),
         };
-        self.cluster.next_tick = self.now + TICK_INTERVAL;
 
         if proposal.replica.is_some() && self.happens(150, "slow commit") {
             self.cluster.in_flight = Some((proposal, message));

@@ -16,7 +16,7 @@ def rolling_upgrade(run):
     expect_refusal(run, third, old)
     switch(run, third, run.programs)
     effect = ", which keeps the v3 API off" if old < 3 else ""
-    assert f"is {old}{effect}; 5 is available" in etcdctl(run, "doctor").stdout, "doctor does not offer the raise"
+    assert f"is {old}{effect}; 6 is available" in etcdctl(run, "doctor").stdout, "doctor does not offer the raise"
 
     # The old program has to read a snapshot and a log that the new one wrote.
     reinstall(run, second, run.programs)
@@ -26,7 +26,7 @@ def rolling_upgrade(run):
     switch(run, second, run.programs)
 
     raised = etcdctl(run, "cluster-version", "raise")
-    assert raised.stdout == "5\n", raised.stderr
+    assert raised.stdout == "6\n", raised.stderr
     wait_for(lambda: etcdctl(run, "status").stdout.count(" 6/6") == 3, "all members have version 6")
     expect_old_program_kept_out(run, third, old)
 

@@ -80,9 +80,9 @@ pub(crate) struct DrainWatch {
     /// The name of this host, once it is known. The mutex also lets only one drain check run at a
     /// time, so that an older result cannot replace a newer result.
     name: Mutex<Option<String>>,
-    /// The revision of the latest change to any drain, as returned by the daemon each time that it
-    /// renews this process's announced key. While it stays the same, the drain state need not be
-    /// polled again.
+    /// The revision at which any drain last changed. The daemon reports this revision with each TTL
+    /// renewal of the announced key. As long as the revision stays the same, the drain state need
+    /// not be read again.
     confirmations: watch::Sender<u64>,
     /// A guard that prints the "drain has no effect" warning only once. `None` suppresses the warning.
     warning: Option<Once>,
@@ -92,8 +92,8 @@ pub(crate) struct DrainWatch {
 enum Checked {
     ByDaemon(HostDrains),
     ByOtherMember(HostDrains),
-    /// Drains are ignored, because they are unsupported for this caller or the local daemon belongs
-    /// to another cluster.
+    /// Drains are ignored. Either the cluster does not support them for this client, or the local
+    /// daemon belongs to another cluster.
     Inapplicable,
     /// Drains cannot be checked, because the server cannot tell which host the request comes from.
     /// Holds the error message.
@@ -126,7 +126,8 @@ impl Daemon {
         matches!((cluster_id, daemon_id), (Some(cluster_id), Some(daemon_id)) if cluster_id != daemon_id)
     }
 
-    /// Fetches the drains from the daemon or, if that fails or takes longer than `hedge`, from another member.
+    /// Fetches this host's drain state from the local daemon. Asks another member too if the
+    /// request fails, or takes longer than `hedge`.
     async fn fetch(
         &self,
         name: &mut Option<String>,
@@ -155,8 +156,8 @@ impl Daemon {
             }
         };
 
-        // Retry through all endpoints. Include the local daemon although it has just failed,
-        // because a standby that cannot forward a request can still redirect it.
+        // Retry through all endpoints. Include the local daemon although it has just failed: if it
+        // is a standby that cannot forward requests, it can still respond with a redirect.
         self.fetch_by_name(name, &members).await.or(Err(error))
     }
 
@@ -262,11 +263,11 @@ impl DrainWatch {
             .await;
     }
 
-    /// Records the revision at which drains last changed, as reported in the daemon's response to a
-    /// TTL renewal.
+    /// Records the revision at which any host's drain last changed. The daemon reports this
+    /// revision in its response to each TTL renewal.
     ///
-    /// Pass only a revision that was just received, because this call postpones the next poll for
-    /// drains.
+    /// This call postpones the next poll of the drain state, so pass only a revision that was just
+    /// received.
     pub(crate) fn confirm(&self, revision: u64) {
         self.confirmations.send_replace(revision);
     }
@@ -330,9 +331,11 @@ impl DrainWatch {
                     tokio::join!(poll, sleep(RETRY_AFTER));
                 }
                 Ok(Checked::Inapplicable | Checked::Hidden(_)) => sleep(UNSUPPORTED_PAUSE).await,
-                // Assume that the host is not drained if its daemon is unreachable and the command
-                // has other endpoints. Decide this here rather than in `check`, whose timeout may
-                // be too short to tell a slow daemon from an unreachable one.
+                // The local daemon is unreachable, but this process can work through other
+                // endpoints. Assume that the host is not drained.
+                //
+                // `check` does not make this assumption, because its timeout may be too short to
+                // tell a slow daemon from an unreachable one.
                 Err(_) if daemon.is_optional && self.state() == HostState::Unknown => {
                     self.state.send_replace(HostState::Active);
                 }
@@ -345,7 +348,8 @@ impl DrainWatch {
     /// happens:
     ///
     /// - The long poll to the daemon ends.
-    /// - The response to a TTL renewal carries a newer drain revision (see [`Self::confirm`]).
+    /// - The response to an announcer's TTL renewal shows that a drain has changed since `revision`
+    ///   (see [`Self::confirm`]).
     /// - No renewal response has arrived for [`POLL_TIMEOUT`].
     async fn wait_for_change(&self, daemon: &Client, revision: u64, expects_confirmations: bool) {
         let mut confirmations = self.confirmations.subscribe();

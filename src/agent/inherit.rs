@@ -4,7 +4,8 @@ use std::sync::OnceLock;
 
 use tokio::process::Command;
 
-/// The variable that decides whether `etcdctl get` reads v2 or v3 keys. Child commands always get the value `2`.
+/// The environment variable that decides whether `etcdctl get` reads v2 or v3 keys. It is always
+/// set to `2` for child commands.
 pub(crate) const DEFAULT_API: &str = "ETCDCTL_DEFAULT_API";
 
 /// Extra variables for child commands. They are kept here because changing this process's environment is unsafe.

@@ -101,8 +101,9 @@ impl ServiceReturn {
     }
 }
 
-/// Lists the services that this host announces, or would announce if it were not drained. They must
-/// come back after a change. Returns an empty list if the host's report cannot be read.
+/// Lists the services that must be announced again after a change: those that this host announces
+/// now, or would announce if it were not drained. Returns an empty list if the host's report cannot
+/// be read.
 pub(crate) async fn list_announced(client: &Client) -> Vec<LocalService> {
     let report = read_complete_report(client).await;
     report.as_ref().map(list_reported).unwrap_or_default()
@@ -135,8 +136,10 @@ pub(crate) async fn read_complete_report(client: &Client) -> io::Result<Report> 
     }
 }
 
-/// Lists the services in `report` that count as live: those that may be announced, and healthy ones
-/// that are withdrawn only because of a drain.
+/// Lists the services in `report` that count as live:
+///
+/// - Services that are announced, or whose announcer is waiting for the cluster.
+/// - Healthy services that are withdrawn only because of a drain.
 pub(crate) fn list_reported(report: &Report) -> Vec<LocalService> {
     let items = report.items.services.iter();
     let live = items.filter(|item| may_be_announced(item) || is_only_drained(item));

@@ -77,7 +77,8 @@ impl UnitState {
         matches!(self.active_state.as_str(), "inactive" | "failed") && !self.has_job
     }
 
-    /// Returns whether the unit is activating or has a queued job, unless it is only waiting for an automatic restart.
+    /// Returns whether the unit is activating or has a queued job. A unit that is waiting for
+    /// systemd's automatic restart does not count.
     pub(crate) fn is_starting(&self) -> bool {
         (self.active_state == "activating" || self.has_job) && !self.awaits_restart()
     }

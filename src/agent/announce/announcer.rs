@@ -193,14 +193,16 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         }
     }
 
-    /// Waits until the key is removed. A watch that fails is started again after the next renewal.
+    /// Waits until the watch reports that the announced key was removed. If the watch fails, this
+    /// call never returns, and the key's next renewal starts a new watch.
     async fn wait_for_removal(&mut self) {
         if let Some(removal) = &mut self.removal {
             let is_removed = removal.await;
             self.removal = None;
 
-            // The watch has ended, and restarting it needs a fresh index. Switch from the daemon's
-            // batched renewals to a direct renewal, which reads the key and gets that index.
+            // Stop renewing the key through the local daemon's batches. Restarting the watch needs
+            // a current store index, which this announcer gets by reading and renewing the key
+            // itself.
             self.sharing.end();
             if is_removed {
                 sleep_until(self.next_reaction).await;
@@ -353,8 +355,9 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
 
     /// Fails if the host is drained, or if its drain state is unknown.
     ///
-    /// A failed drain check is retried once, provided that the cluster responds to a read of the key. If the retry
-    /// fails too, the last known drain state applies.
+    /// If the drain state cannot be fetched, reads the announced key to test the connection, and
+    /// fails if that read fails. Then fetches the state once more, falling back to the last known
+    /// state.
     async fn check_drain(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
         let limit = self.parts.entry.request_timeout();
         let mut checked = self.parts.drain.check(limit).await;

@@ -4,12 +4,12 @@
 //! key belongs to the announcer that wrote it last, and the other neither renews nor removes it.
 
 /// The minimum amount by which restoring a backup is assumed to advance the v2 index or v3
-/// revision. A restore derives both from the clock. This value is one second's worth of revisions,
-/// because the revision is the slower of the two to grow.
+/// revision. A restore derives both from the clock. The revision grows more slowly, so this value
+/// is one second's worth of revisions.
 ///
-/// After a restore, a key that was written at least this far behind the current index is assumed to
-/// come from the backup. In a busy cluster, this can misjudge a running announcer's key. That
-/// announcer then loses its key, and writes it again at once.
+/// After a restore, a key is assumed to come from the backup if its index is at least this far
+/// below the store's. In a busy cluster, the key of a running announcer can fall that far behind
+/// too. That announcer then loses its key, but writes it again at once.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The state in which an announcer finds its key when it reads it.
@@ -32,8 +32,8 @@ pub(crate) enum Found {
 pub(super) struct StorePosition {
     pub(super) cluster_id: Option<String>,
     pub(super) index: u64,
-    /// The index of the key's last write. Set only if the last read found that another announcer
-    /// had written the same value.
+    /// The index at which another announcer wrote the key with the same value as this announcer's.
+    /// `None` unless the last read found such a write.
     pub(super) shared_write: Option<u64>,
 }
 
@@ -42,15 +42,18 @@ impl StorePosition {
         earlier.cluster_id.is_some() && earlier.cluster_id != self.cluster_id
     }
 
-    /// Returns whether the key's current version comes from a backup that was restored after
-    /// `earlier`. Such a version looks like another announcer's write, but nobody renews it.
+    /// Returns whether the key's current version comes from a backup that was restored since the
+    /// observation `earlier`. Such a version looks like another announcer's write, but nobody
+    /// renews it.
     ///
-    /// Returns false if the version was already present at `earlier`, or was written after the
-    /// restore. In both cases, its announcer may still be running.
+    /// Returns false if `earlier` already saw this version, or if it was written after the restore.
+    /// In both cases, the announcer that wrote it may still be running.
     pub(super) fn is_revived_since(&self, earlier: &Self) -> bool {
-        // A restore makes the index jump ahead, so assume that a write far below the current index
-        // came from the backup. Do not compare the write with `earlier.index`: that index may have
-        // been read from an empty cluster that ran before the restore.
+        // A restore makes the store index jump ahead. So if the index of the key's last write is
+        // far below the current index, assume that the write came from the backup.
+        //
+        // Do not use `earlier.index` as the threshold, because it may come from an empty cluster
+        // that ran before the restore.
         let within_jump = self.index.saturating_sub(RESTORE_JUMP_MIN);
         self.is_restored_since(earlier)
             && self.shared_write != earlier.shared_write

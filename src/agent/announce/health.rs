@@ -42,7 +42,7 @@ pub(crate) struct Thresholds {
     pub(crate) successes: u64,
 }
 
-/// The intervals between health checks, once the service has been healthy for the first time.
+/// The intervals between health checks. They apply only after the service has first become healthy.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckIntervals {
     pub(crate) regular: Duration,

@@ -60,10 +60,11 @@ pub(super) trait Keyspace<'a>: Sized {
     /// Reads the key linearizably.
     async fn read(&mut self) -> Result<Found, AnnounceFailure>;
 
-    /// Writes the key, and so becomes its owner.
+    /// Writes the key, which makes this announcer the key's owner.
     async fn write(&mut self) -> Result<(), AnnounceFailure>;
 
-    /// Renews the key's TTL. Returns false if the key as this announcer wrote it no longer exists.
+    /// Renews the key's TTL. Returns false if the v2 key has been changed or removed, or if the v3
+    /// key's lease is gone.
     async fn renew(&mut self) -> Result<bool, AnnounceFailure>;
 
     /// Returns the key's index or revision after this announcer's last write or renewal. Batched
@@ -85,8 +86,8 @@ pub(super) trait Keyspace<'a>: Sized {
     /// Returns the cluster id and store index seen at the last read or write of the key.
     fn sighting(&self) -> StorePosition;
 
-    /// Returns the index or revision at which the key was last written or removed. This is only an
-    /// upper bound if the announcer learned of the change by reading the key.
+    /// Returns the index or revision at which the key was last written or removed. If the announcer
+    /// learned of the change by reading the key, the result may be higher than the true value.
     fn changed_at(&self) -> u64;
 
     fn client(&self) -> &Arc<Client>;

@@ -14,7 +14,8 @@ use super::keyspace::Entry;
 use super::withhold::{Lease, list_leases};
 use crate::fleet::rollout::matches_service_name;
 
-/// The polling interval for lease files, if inotify is not available.
+/// The polling interval for the files with which hooks keep a service unannounced. Used only if
+/// inotify is not available.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A watch on the lease files that affect one service. A hook writes such a file to keep the

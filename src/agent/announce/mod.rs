@@ -236,8 +236,8 @@ impl<'a> Service<'a> {
 struct StopLimits {
     /// The extra time allowed for removing the key during a cluster outage, in addition to [`STOP_TIMEOUT`].
     outage: Duration,
-    /// The maximum time after the stop signal to wait for hooks, such as a load balancer's, to
-    /// apply the key's removal.
+    /// The maximum wait for hooks, such as a load balancer's, to apply the key's removal. It is
+    /// measured from the stop signal.
     followers: Duration,
 }
 

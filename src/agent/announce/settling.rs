@@ -26,9 +26,8 @@ const RETURN_TIMEOUT: Duration = Duration::from_secs(60);
 /// systemd may queue that job behind the announcer's stop job.
 pub(super) const FOLLOWER_STOP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The extra wait after the load balancers' hooks have applied a change. It is needed because a
-/// reload command may return before the backends are switched. It is capped at the `stop-delay`
-/// setting.
+/// The extra wait after the load balancers' hooks have applied a change, because a reload command
+/// may return before the backends are switched. The wait never exceeds the `stop-delay` setting.
 const RELOAD_MARGIN: Duration = Duration::from_secs(1);
 
 /// The timeout for asking a member which hooks have not yet applied a change of the announced key.
@@ -47,8 +46,8 @@ pub(super) enum Transition {
 #[derive(Clone, Copy)]
 struct UnsettledChange {
     transition: Transition,
-    /// The index or revision at which the announced key changed. The announcer waits for the hooks
-    /// that watch the key to reach it.
+    /// The index or revision at which the announced key changed. The announcer waits until the
+    /// hooks that watch the key have reached this index.
     index: u64,
     made_at: Instant,
 }
@@ -120,9 +119,9 @@ impl<'a> Settling<'a> {
         loop {
             let change = *changes.borrow_and_update();
             tokio::select! {
-                // Check for a new change first. If both branches are ready, `end` would otherwise
-                // mark the new change as applied by the load balancers, although only the old one
-                // is.
+                // Check for a new change first. If both branches were ready and `settle` won, `end`
+                // would mark the new change as applied, although the load balancers have applied
+                // only the previous change.
                 biased;
                 _ = changes.changed() => {}
                 () = self.settle(change) => self.end(),
@@ -238,11 +237,11 @@ impl<'a> Settling<'a> {
     }
 }
 
-/// Picks the follower (a hook that reads the announced key) to name in the "waiting for ..."
-/// status.
+/// Picks the hook to name in the announcer's "waiting for ..." status, among the hooks that have
+/// yet to apply the change of the announced key.
 ///
-/// A failing follower is picked only when nothing else is pending. A drain, reboot or rollout that
-/// ignores failing followers can therefore proceed as soon as the status names a failing follower.
+/// Picks a failing hook only if there is nothing else to wait for. Drains, reboots and rollouts
+/// rely on this: if they ignore failing hooks, they can proceed as soon as the status names one.
 pub(crate) fn select_awaited(
     progress: &FollowerProgress,
     has_delay_passed: bool,

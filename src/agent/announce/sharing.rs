@@ -14,8 +14,9 @@ use crate::client::renewal::RenewalResponse;
 use crate::client::{Client, clean_key};
 use crate::fleet::renewal::{Renewal, RenewalReceipt};
 
-/// The number of renewals that bypass the daemon's batch after a server reports that it does not
-/// support batching. Batching is then tried again, in case the server was upgraded.
+/// The number of renewals that an announcer sends directly after a server reports that it does not
+/// support batched renewals. The announcer then tries batching again, in case the server was
+/// upgraded.
 const UNSUPPORTED_RENEWALS: u32 = 10;
 
 /// An announcer's state for renewing its key through the local daemon, which batches the renewals
@@ -67,9 +68,9 @@ impl SharedRenewal {
         }
 
         match entry.limit(client, client.renew_shared(&renewal)).await? {
-            // Accept the renewal only if the cluster id is unchanged. After a restore from backup,
-            // the same index may belong to a different write, and the watch on the key must
-            // restart.
+            // Accept the renewal only if the cluster id is unchanged. A new id indicates a restore
+            // from backup. After a restore, the renewed index may belong to a different write, and
+            // the watch on the key must restart.
             Ok(RenewalResponse::Renewed(receipt)) if client.cluster_id() == self.cluster_id => {
                 let delay = Duration::from_millis(receipt.next_ms).min(entry.ttl / 3);
                 self.due = Some(Instant::now() + delay);

@@ -113,9 +113,8 @@ impl<'a> AnnouncerStatus<'a> {
     fn update(&self, change: impl FnOnce(&mut Item)) {
         change(&mut self.item.borrow_mut());
 
-        // Clear `is_settling` (waiting for load balancers to add or drop the service) while the
-        // cluster is unreachable. A reboot waits for that flag to clear, and would be blocked for
-        // the whole outage.
+        // Do not report the service as waiting for load balancers (`is_settling`) while the cluster
+        // is unreachable. That flag blocks a reboot, and would do so for the whole outage.
         let mut item = self.item.borrow().clone();
         item.is_settling &= item.state != CUT_OFF;
         self.publisher.set(Items {
@@ -125,7 +124,8 @@ impl<'a> AnnouncerStatus<'a> {
     }
 }
 
-/// Returns a phrase such as "the failing hook nginx on lb1".
+/// Describes a hook that has yet to apply a change of an announced key, as in "the failing hook
+/// nginx on lb1".
 pub(crate) fn describe_follower(follower: &PendingFollower) -> String {
     let kind = if follower.is_failing {
         "failing hook"

@@ -72,7 +72,8 @@ async fn classify(
     let is_stopping = |unit: &str| matches!(find_job(jobs, unit), Some("stop" | "restart"));
     let trigger = match find_job(jobs, announcer)? {
         "stop" => StopTrigger::Request,
-        // Treat a start job as a restart, because it has replaced the stop job that was in progress.
+        // Treat a queued start job as a restart. The announcer is already stopping, so the start
+        // job must have replaced its stop job.
         "restart" | "start" => StopTrigger::Restart,
         _ => return None,
     };

@@ -29,8 +29,8 @@ pub(super) struct Key<'a> {
     client: Arc<Client>,
     entry: Entry<'a>,
     written: Written,
-    /// Whether the server that stored the key supports TTL refreshes. etcd 0.4 does not, and would
-    /// erase the value.
+    /// Whether the server that stored the key supports TTL refreshes. On etcd 0.4, a refresh
+    /// request would erase the key's value.
     can_refresh: bool,
     /// The `modifiedIndex` of the key when it was last read or written; none if the user may not read it.
     modified_index: Option<u64>,

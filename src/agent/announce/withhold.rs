@@ -20,9 +20,10 @@ use crate::client::{Client, LocalDaemon};
 use crate::fleet::report::{Item, digest, to_json};
 use crate::host::{atomic_file, stderr};
 
-/// The directory of the lease files with which hooks keep services withdrawn, when the daemon runs
-/// as the packaged systemd service. The directory of the daemon's socket is unsuitable there: it
-/// belongs to the `etcd` user, and is removed when the daemon stops.
+/// The directory for lease files, if the daemon runs as the packaged systemd service.
+///
+/// The directory of the daemon's socket cannot be used in that setup, because it belongs to the
+/// `etcd` user and is removed when the daemon stops.
 const PACKAGED_DIRECTORY: &str = "/run/etcd-withhold";
 
 const EXTENSION: &str = "lease";
@@ -39,8 +40,8 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct Selection {
     /// The announced keys that must be withdrawn now. A v3 key is written as `v3:KEY`.
     pub(crate) keys: Vec<String>,
-    /// The names of services that must not be newly announced while the lease file is valid. A
-    /// service that is already announced stays announced.
+    /// The names of services whose announcers must wait before they write their keys. Unlike with
+    /// `keys`, a service that is already announced stays announced.
     pub(crate) names: Vec<String>,
 }
 
@@ -147,7 +148,8 @@ pub(crate) fn is_supported_by(service: &Item) -> bool {
     service.announcer.is_some()
 }
 
-/// Returns the directory of the lease files, which is derived from the socket path of the local daemon.
+/// Returns the directory of the lease files. Its path is derived from the local daemon's socket
+/// path.
 pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
     // Do not require the socket to exist, because the daemon may be restarting.
     let socket = client
@@ -165,7 +167,7 @@ pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
     })
 }
 
-/// Reads the valid, unexpired lease files, sorted by hook name.
+/// Reads the lease files, sorted by hook name. Skips invalid and expired files.
 pub(super) fn list_leases(directory: &Path) -> Vec<Lease> {
     if !is_protected_directory(directory) {
         return Vec::new();

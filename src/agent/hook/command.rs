@@ -98,12 +98,14 @@ impl CommandSpec {
         first.map_or_else(String::new, |word| word.to_string_lossy().into_owned())
     }
 
-    /// Checks that the command currently exists and is executable.
+    /// Checks that the command currently exists and is executable. A name without a slash is looked
+    /// up in `PATH`.
     ///
     /// # Errors
     ///
-    /// [`CommandMissing::NotFound`] if no such file exists, in `PATH` if the name has no slash;
-    /// [`CommandMissing::NotExecutable`] if it exists without execute permission.
+    /// - [`CommandMissing::NotFound`]: the given path does not exist, or `PATH` has no executable
+    ///   of that name.
+    /// - [`CommandMissing::NotExecutable`]: the given path exists, but is not executable.
     pub(crate) fn check(&self) -> Result<(), CommandMissing> {
         let Some(word) = self.words.first() else {
             return Ok(());
@@ -298,7 +300,10 @@ fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
     with_original_limit(|| command.spawn())
 }
 
-/// Writes the event to the command's stdin, ignoring errors because the command need not read it. Never completes.
+/// Writes the event to the command's stdin. Ignores errors, because the command need not read its
+/// input.
+///
+/// Never returns, so that the caller's `select!` keeps waiting for the command after the write.
 async fn write_event(input: Option<ChildStdin>, event: &[u8]) {
     if let Some(mut input) = input {
         let _ = input.write_all(event).await;

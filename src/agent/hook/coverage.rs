@@ -32,8 +32,8 @@ impl Coverage {
         !matches!(self, Self::Whole | Self::Prefix)
     }
 
-    /// Returns which part the listing may lack: the watched key itself, or keys below it. Returns
-    /// `None` if the listing is complete.
+    /// Returns what may be missing when the hook reads its keys: the watched key itself, or keys
+    /// below it. Returns `None` if the hook reads them all.
     pub(super) fn to_gap(self) -> Option<Gap> {
         match self {
             Self::Whole => None,
@@ -42,7 +42,8 @@ impl Coverage {
         }
     }
 
-    /// Returns a warning that names the unreadable keys, or `None` if no warning is warranted.
+    /// Returns a warning that names the keys that are left out for lack of read permission. Returns
+    /// `None` for the normal cases, `Whole` and `Prefix`.
     pub(super) fn describe(self, subject: &Subject) -> Option<String> {
         let key = &subject.key;
         let left_out = match self {

@@ -14,8 +14,9 @@ use crate::client::{Client, Error, Get};
 /// The timeout for checking whether one path has any keys.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns a warning if `subject` has no keys, but matching keys exist in the other keyspace (v2 or
-/// v3), or with the leading slash added or removed.
+/// Returns a warning if the watched key in `subject` seems to be a mistake. That is so if no keys
+/// exist there, but some exist in the other keyspace (v2 or v3), or with the leading slash added or
+/// removed.
 ///
 /// # Errors
 ///
@@ -60,7 +61,8 @@ pub(super) async fn find(client: &Client, subject: &Subject) -> Result<Option<St
     Ok(None)
 }
 
-/// Returns whether `subject` has any keys, or `None` if the user may not read them or the server lacks the API.
+/// Returns whether any of the keys that `subject` watches exists. Returns `None` if the user may
+/// not read them, or if the server does not serve their API (v2 or v3).
 pub(crate) async fn has_keys(
     client: &Client,
     subject: &Subject,

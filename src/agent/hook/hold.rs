@@ -30,9 +30,10 @@ impl Hold {
     }
 }
 
-/// Records `hold` in the hook's status, and logs it if it has changed. A hook is on hold when the
-/// cluster was replaced by one that lacks the hook's keys. `state` is the path of the hook's state
-/// file.
+/// Records in the hook's status whether the hook is on hold, and logs any change. A hook is put on
+/// hold (paused) when its cluster is replaced by one that lacks the hook's keys.
+///
+/// `state` is the path of the hook's state file.
 pub(super) fn report(
     hold: Option<&Hold>,
     name: &str,

@@ -45,9 +45,11 @@ struct Reporter {
 }
 
 impl Lookout {
-    /// Starts a background check for a misconfigured `key`: it warns if matching keys exist in the
-    /// other keyspace (v2 or v3), or differ only by a leading slash. Clears earlier warnings first.
+    /// Clears earlier warnings, and starts a background check for a misconfigured `key` setting.
     /// Must be called in a `LocalSet`.
+    ///
+    /// While the hook finds no keys, the check warns about similar keys: those in the other
+    /// keyspace (v2 or v3), and those that differ only by a leading slash.
     pub(super) fn start(
         name: Option<&str>,
         subjects: Vec<Subject>,
@@ -135,8 +137,8 @@ impl Reporter {
             }
 
             self.warn(|status| &mut status.elsewhere, None);
-            // Rate-limit the searches. One starts whenever the watched directory becomes empty,
-            // which is frequent if the directory is a work queue.
+            // Rate-limit the searches for misplaced keys. A search starts whenever the watched
+            // directory becomes empty, which happens often if the directory is a work queue.
             sleep(SEARCH_AFTER).await;
         }
     }

@@ -87,7 +87,8 @@ impl Notify {
         }
     }
 
-    /// Applies `change` to the named hook's status, creating the status if needed, and schedules it for reporting.
+    /// Applies `change` to the status of the hook `name`, and schedules the status for reporting.
+    /// Creates the status if the hook has none.
     pub(super) fn update<T>(&self, name: &str, change: impl FnOnce(&mut HookStatus) -> T) -> T {
         let mut hooks = self.hooks.borrow_mut();
         let status = hooks.entry(String::from(name)).or_insert_with(|| {
@@ -166,8 +167,8 @@ impl Notify {
             return;
         };
 
-        // If the status file still names another process, overwrite it now. By the next periodic
-        // report, the hook may already have stopped and released its lock.
+        // Overwrite another process's status file now, because doing so requires the hook's lock.
+        // By the next periodic report, the hook may already have stopped and released the lock.
         let path = directory.join(format!("{name}{EXTENSION}"));
         let is_foreign = status::read(&path).is_some_and(|status| status.is_foreign());
         if is_foreign && let Some(status) = self.hooks.borrow().get(name) {
@@ -203,7 +204,8 @@ impl Notify {
             } else {
                 std::fs::remove_file(to_path(&name)).is_ok()
             };
-            // Retry with the next report instead of failing, because hooks do not depend on their status files.
+            // If the status file was not written, try again with the next report. This is not an
+            // error, because hooks do not depend on their status files.
             if !is_written && hooks.contains_key(&name) {
                 self.changed.borrow_mut().insert(name);
             }

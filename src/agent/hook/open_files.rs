@@ -6,9 +6,11 @@ use std::sync::OnceLock;
 
 use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 
-/// The number of file descriptors that must stay available when this process lowers its open-file
-/// limit to spawn a command. They cover the spawn and concurrent file writes. If fewer would
-/// remain, the limit is not lowered.
+/// The number of file descriptors to keep free for spawning a command, and for concurrent file
+/// writes.
+///
+/// During a spawn, this process lowers its open-file limit, so that the command inherits the
+/// original limit. It skips that step if fewer than `SPARE` descriptors would stay free.
 const SPARE: rlim_t = 256;
 
 /// The soft limit on open files that this process started with. Set only if the limit was raised.

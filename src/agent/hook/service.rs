@@ -78,8 +78,8 @@ pub(crate) async fn run_hooks(
     }
     add_key_hooks(&mut hooks, &key_hooks, &set, print);
 
-    // Register a placeholder name if there are no hooks yet. `Notify` sends `READY=1` to systemd
-    // when the last registered name has started, so it needs at least one.
+    // If there are no hooks yet, register a placeholder. `Notify` sends `READY=1` to systemd when
+    // the last registered hook has started, which would never happen with an empty list.
     let is_empty = hooks.is_empty();
     let names = hooks
         .keys()
@@ -120,7 +120,8 @@ pub(crate) async fn run_hooks(
     };
 
     // Unregister removed hooks from their rollouts before exiting, because the hook service may
-    // never run again. A cloud-config that removes the last hook also stops the service.
+    // never run again. For example, a cloud-config that removes the last hook also stops the hook
+    // service.
     leave_obsolete(&state, &client, print, print).await;
     service.notify.finish(result.is_ok()).await;
     result
@@ -158,7 +159,8 @@ async fn report_removed(set: &HookSet, client: &Arc<Client>) {
     }
 }
 
-/// A started hook. The entry remains after a failure has stopped the hook.
+/// A hook that this process has started. The value is kept even after a failure has stopped the
+/// hook.
 struct RunningHook {
     hook: Hook,
     stage: watch::Sender<Stage>,
@@ -215,8 +217,8 @@ struct Service {
     running: BTreeMap<String, RunningHook>,
     tasks: JoinSet<(String, Result<u8, RunError>)>,
     changes: Changes,
-    /// The signal that wakes the task which unregisters this host from rollouts that its hooks no
-    /// longer use.
+    /// A wakeup for the background task that unregisters this host from obsolete rollouts. A
+    /// rollout is obsolete once none of the host's hooks uses it.
     leaving: Rc<tokio::sync::Notify>,
 }
 

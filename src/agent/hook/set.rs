@@ -60,15 +60,15 @@ impl HookSet {
     }
 }
 
-/// The trigger for reloading hook files: SIGHUP, or a file change that has been stable for one poll interval.
-/// The wait avoids reading a half-written file.
+/// The trigger for reloading hook files: SIGHUP, or a changed file. A changed file must first stay
+/// the same for one poll interval, so that it is not read half-written.
 pub(super) struct Changes {
     directory: PathBuf,
     hangup: Signal,
     clock: Interval,
     /// The name, inode, ctime and size of each hook file at the last reload.
     read: Vec<String>,
-    /// The same details as in `read`, but from the last poll.
+    /// The name, inode, ctime and size of each hook file at the last poll.
     last: Vec<String>,
 }
 

@@ -18,8 +18,8 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    /// Returns `self`, followed by one copy of it for each key in `more`. The copies differ only in
-    /// their key.
+    /// Returns `self`, followed by a `Subject` for each key in `more`. All have the same `api` and
+    /// `recursive` settings.
     pub(crate) fn with_keys(&self, more: &[String]) -> Vec<Self> {
         let keys = [&self.key].into_iter().chain(more).cloned();
         keys.map(|key| Self { key, ..*self }).collect()
@@ -58,7 +58,8 @@ impl Api {
         }
     }
 
-    /// Returns whether a user-supplied key denotes a prefix, which in v3 is marked by a trailing slash.
+    /// Returns whether a user-supplied key is a v3 prefix, which is marked by a trailing slash.
+    /// Always false in v2.
     pub(crate) fn is_prefix(self, text: &str) -> bool {
         self == Self::V3 && text.ends_with('/')
     }

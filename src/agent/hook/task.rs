@@ -61,10 +61,10 @@ impl HookTask {
 
             let may_restart = self.is_from_key && *self.stage.borrow() == Stage::Running;
             match ended {
-                // The hook's definition was edited, and has now succeeded for the first time. That
-                // run still used the old rollout and rollback settings, so loop to restart with the
-                // new ones. Notifying `leaving` unregisters the host from any rollout that it no
-                // longer uses.
+                // The hook's edited definition has just succeeded for the first time, but still
+                // with the old definition's rollout and rollback settings. Restart the hook with
+                // the new settings. Also wake the task that unregisters this host from unused
+                // rollouts.
                 Ok(0) if may_restart => self.leaving.notify_one(),
 
                 Err(error) if !self.is_single => {

@@ -185,8 +185,8 @@ pub(super) fn to_index(revision: i64) -> u64 {
 /// Returns the widest range that the user may read: the watched key with its descendants, only the
 /// descendants, or only the key.
 ///
-/// The first range needs more than permission for the prefix. For the key `/a`, it also spans `/a`
-/// itself and siblings such as `/a-b`, which sort before `/a/`.
+/// For the key `/a`, permission for the prefix `/a/` is not enough for the widest range. That range
+/// also contains `/a` itself, and siblings such as `/a-b` that sort between `/a` and `/a/`.
 async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest, Coverage), Error> {
     let [exact, below] = to_ranges(subject);
     if !subject.recursive {
@@ -284,8 +284,8 @@ pub(super) struct RunningWatch {
     subject: Subject,
     watch: Watch,
     pub(super) coverage: Coverage,
-    /// A future that ends the watch with an error when the range of keys that the user may read has
-    /// changed.
+    /// A future that resolves to an error once the user's permissions cover a different range of
+    /// keys. The error ends the watch.
     outdated: BoxFuture<'static, Error>,
 }
 
@@ -300,8 +300,9 @@ impl RunningWatch {
             error = &mut self.outdated => return Err(error),
         };
 
-        // Once the watch is established, start checking whether the user may now read more keys. A
-        // resumed watch does not reread the keys, so it would not notice new permissions.
+        // Once the watch is established, start checking whether the user may now read more keys.
+        // The watch would not notice new permissions by itself, because it does not reread the keys
+        // when it resumes.
         let is_resumed_prefix = self.coverage == Coverage::Prefix && self.is_continuous();
         let may_widen = self.coverage.is_partial() || is_resumed_prefix;
         if may_widen && matches!(event, WatchEvent::Established { .. }) {

@@ -75,14 +75,15 @@ impl Watch {
         }
     }
 
-    /// Returns whether this watch and a listing with the coverage `listed` cover different key
-    /// ranges. They can differ after the user gains a permission, because a running v3 watch keeps
-    /// its original range.
+    /// Returns whether this watch covers a different key range than `listed`, the range that a read
+    /// of the keys has covered. The ranges can differ after the user gains a permission, because a
+    /// running v3 watch keeps its original range.
     pub(super) fn differs_from(&self, listed: Coverage) -> bool {
         matches!(self, Self::V3(RangeWatch::Running(running)) if running.coverage != listed)
     }
 
-    /// Returns whether the watch has just been re-established without missing any change, so that the keys need no reread.
+    /// Returns whether the watch has just reconnected without missing any change. If so, the keys
+    /// need not be reread.
     pub(super) fn is_continuous(&self) -> bool {
         match self {
             Self::V2(watch) => watch.is_continuous(),

@@ -37,14 +37,15 @@ pub(crate) use rival::{Rivals, end_of};
 pub(crate) use signals::Signals;
 pub(crate) use tie::{Contender, Turn};
 
-/// The base of the exit code for a command killed by a signal. As in a shell, the signal number is added.
+/// The offset that is added to a fatal signal's number to form the exit code, as in a shell.
 pub(crate) const CODE_SIGNALLED: i32 = 128;
 
-/// The time to wait, after a signal, for a pending request that creates this process's key in the
-/// lock's queue. The key can then be removed before the process exits.
+/// The time to wait for the request that joins the lock's queue, if a signal arrives while it is in
+/// flight. Waiting lets this process remove its new queue key before it exits.
 const CREATE_GRACE: Duration = Duration::from_secs(2);
 
-/// The timeout for the drain check that runs after the lock is granted.
+/// The time allowed for finding out whether this host is drained, after the lock is granted. If
+/// that is still unknown then, the job fails.
 const DRAIN_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A command to run while holding the lock `key`.

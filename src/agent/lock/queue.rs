@@ -25,11 +25,12 @@ const WATCH_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// outlast a leader election.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The timeout of one attempt to create this process's key in the lock queue. It is longer than a
-/// member waits for a leader before failing the request.
+/// The timeout of one attempt to create this process's key in the lock queue. It exceeds the time
+/// after which a member without a leader fails the request.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The timeout for releasing the lock. If the release times out, the lock is left to expire.
+/// The timeout for releasing the lock. After a timeout, the lock may stay held until its TTL
+/// expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The error codes that mean that this process has lost its key in the lock queue: the key is
@@ -121,11 +122,12 @@ impl<'c> QueueNode<'c> {
         })
     }
 
-    /// Waits until this node is at the head of the queue, and renews it meanwhile.
+    /// Waits until this process's key is at the head of the lock's queue. Renews the key meanwhile.
     ///
     /// # Errors
     ///
-    /// The node was removed or has expired; the queue cannot be read.
+    /// - The key was removed or has expired.
+    /// - The queue cannot be read.
     pub(super) async fn wait_for_lock(&mut self) -> Result<(), LockError> {
         let get = Get {
             quorum: true,
@@ -164,8 +166,8 @@ impl<'c> QueueNode<'c> {
                     return Ok(());
                 }
                 // At least half of the TTL has passed despite the renewal, so this process was
-                // probably suspended. Check the queue again, because the node may have expired
-                // meanwhile.
+                // probably suspended. Read the lock queue again, because this process's key may
+                // have expired meanwhile.
                 continue;
             };
 

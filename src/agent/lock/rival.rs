@@ -27,8 +27,8 @@ const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_
 /// a request during a leader election.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The number of consecutive failures to read the lock's queue in the other keyspace, after which
-/// the error is shown to the user.
+/// The number of consecutive read failures after which the error is shown to the user. It applies
+/// when a v2 lock checks the v3 lock of the same name, and vice versa.
 const FAILURES_MAX: u32 = 5;
 
 /// An error in checking whether the same lock is held or awaited in the other keyspace (v3 for a v2
@@ -51,7 +51,8 @@ enum Unread {
     PartlyHidden(String),
 }
 
-/// A checker for processes that want the lock of the same name through the other API (v2 or v3).
+/// A detector of rivals: processes that want the same lock as this process, but use the other API
+/// (v2 or v3).
 pub(crate) struct Rivals {
     client: Arc<Client>,
     /// The local daemon, whose socket is tried once if the other keyspace cannot be read through
@@ -85,12 +86,13 @@ impl Rivals {
         }
     }
 
-    /// Reads the queue of the same lock in the other keyspace (v2 or v3) linearizably, and returns
-    /// the next step for `contender`. Sleeps before returning [`Turn::Wait`].
+    /// Checks for holders and waiters of the same lock in the other keyspace (v2 or v3), with a
+    /// linearizable read. Returns the next step for `contender`, and sleeps first if that is
+    /// [`Turn::Wait`].
     ///
-    /// For a v3 lock, repeated connection failures can be taken to mean that the endpoint has no v2
-    /// API, and the job may then run. An outage looks the same, so between calls a v3 caller must
-    /// check that its endpoint still responds.
+    /// For a v3 lock, after repeated connection failures this method may assume that the endpoint
+    /// has no v2 API, and let the job run. An outage causes the same failures, so between calls the
+    /// caller must check that the v3 API still responds.
     pub(crate) async fn check(&mut self, contender: &Contender) -> Turn {
         let read = self.read_anywhere().await;
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
@@ -202,9 +204,9 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
         Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
             return Ok(Vec::new());
         }
-        // Report no lock holders if the server is etcd 3 with its v2 API disabled. The missing
-        // index identifies that server. An oxetcd member sends an index, and may have v2 lock
-        // holders even if this endpoint does not serve v2.
+        // Report no lock holders if the server is etcd 3 with its v2 API disabled. Such a server is
+        // recognized by a response without a store index. oxetcd does send an index, and may have
+        // v2 lock holders even if this endpoint does not serve v2.
         Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
             return Ok(Vec::new());
         }

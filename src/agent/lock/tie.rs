@@ -22,8 +22,8 @@ const NOTE: &str = "after=";
 pub(crate) struct Contender {
     /// The index or revision at which the contender's key was created.
     id: u64,
-    /// The IDs of the processes in the other keyspace's queue that this process lets take the lock
-    /// first.
+    /// The IDs of the contenders that may take the lock before this one. They wait for the same
+    /// lock in the other keyspace (v2 or v3).
     after: Vec<u64>,
 }
 

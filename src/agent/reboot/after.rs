@@ -19,7 +19,8 @@ use crate::fleet::rollout::Cause;
 /// The maximum wait for the services to be announced again after a cancelled reboot.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Ends the drain and releases the lock of the pending reboot, as soon as that is safe.
+/// Completes the pending reboot: waits until it is safe to end the host's drain and release the
+/// cluster's reboot lock, and then does both.
 pub(crate) async fn finish(session: &impl RebootSession) -> Result<(), RebootError> {
     let mut progress = Progress::default();
     let boot = system::read_boot_id().await?;
@@ -178,12 +179,12 @@ pub(super) async fn give_back(
     if let Some(daemon) = find_daemon(session, pending)?
         && let Some(records) = daemon.fetch_records().await?
     {
-        // End the drain even if the host is not drained yet. A drain request may still be in
-        // flight, and this makes the cluster reject it.
+        // Ask to end the drain even if the host is not drained yet. If an earlier drain request is
+        // still in flight, the cluster will then reject that request.
         daemon.end_drain().await?;
 
-        // Wait for this host's services to come back before releasing the reboot lock, because the
-        // next host may then go down at once.
+        // Wait for this host's services to come back. The next host may reboot as soon as the lock
+        // is released.
         let is_returning =
             has_drain(Some(&records), Cause::Reboot) && !has_drain(Some(&records), Cause::Operator);
         let start = Instant::now();

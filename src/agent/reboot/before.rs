@@ -24,12 +24,11 @@ use crate::fleet::report::{DEAD, Items, NOT_RUNNING, Role};
 use crate::fleet::rollout::advice::{format_command, format_override, format_release};
 use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, QueueStatus, Verdict};
 
-/// The initial time that a reboot waits for a failing hook to apply the withdrawal of this host's
-/// services. Such a hook typically configures a load balancer. After this time, the reboot attempt
-/// is cancelled and retried.
+/// How long the first reboot attempt waits for a failing hook, such as a load balancer's, to drop
+/// this host's services. The attempt is then cancelled and retried.
 ///
-/// The time doubles with each attempt, to limit flapping if the hook fails only while this host is
-/// drained.
+/// The wait doubles with each attempt. This limits flapping in the case where the hook fails
+/// whenever this host is drained.
 const FOLLOWER_GRACE_MIN: Duration = Duration::from_secs(5);
 const FOLLOWER_GRACE_MAX: Duration = Duration::from_secs(80);
 
@@ -55,12 +54,14 @@ struct Reboot<'a, S> {
     /// The locked file that records the pending reboot, or `None` while this process does not hold the file lock.
     record: Option<PendingFile>,
     pending: Option<Pending>,
-    /// The time at which this process first saw the drain.
+    /// The time at which this process first saw that the host is drained. The drain's timeouts
+    /// count from it. It is reset during a cluster outage.
     drained_at: Option<Instant>,
     /// The reason why this reboot waits in the cluster's queue, and the time at which that reason first appeared.
     queued: Option<(Obstacle, Instant)>,
-    /// The time that a failing load balancer hook, or any other hook that watches this host's
-    /// services, gets to recover. If it is still failing then, this reboot attempt is cancelled.
+    /// How long the reboot waits for a failing hook that watches this host's services, such as a
+    /// load balancer's hook. If the hook does not recover in time, this reboot attempt is
+    /// cancelled.
     follower_grace: Duration,
     progress: Progress,
 }
@@ -132,9 +133,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     /// Asks the local daemon for this host's name and role.
     ///
-    /// First reads the reboot lock, only so that the call fails and is retried until the cluster
-    /// responds. Any earlier, a daemon that is still starting may have no socket, and the host
-    /// would seem to have no daemon.
+    /// Fails until the cluster responds, which it tests by reading the reboot lock. Before then,
+    /// the daemon may still be starting and have no socket, so the host would seem to have no
+    /// daemon.
     async fn identify(&mut self) -> Result<(), RebootFailure> {
         Lock::read(self.session.client()).await?;
 
@@ -274,9 +275,10 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 return Ok(Some(RebootPause::Restraint(reason)));
             }
             RebootStep::WaitFor(reason) if is_locked_out => {
-                // The cluster's reboot queue does not know about the lock's `--max` limit, or about
-                // holders that use CoreOS's locksmith (those have no name). If only these block the
-                // reboot, leave the queue, so that this host does not hold up the hosts behind it.
+                // If the lock has no named holder, the reboot is blocked by the lock's `--max`
+                // limit or by CoreOS's locksmith, which records no name. The cluster's reboot queue
+                // knows about neither. Leave the queue then, so that this host does not hold up the
+                // hosts behind it.
                 if lock.holders.iter().all(|holder| holder.name.is_none()) {
                     self.leave_queue().await?;
                 }
@@ -314,7 +316,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     }
 
     /// Waits for a failing hook, such as a load balancer's, to recover and apply the withdrawal of
-    /// this host's services. After `follower_grace`, cancels this attempt to free the reboot lock.
+    /// this host's services. Once the host has been drained for `follower_grace`, cancels this
+    /// reboot attempt, so that the reboot lock is released.
     async fn wait_for_failing_follower(&mut self, failure: &str) -> Result<(), RebootFailure> {
         let command = format_override(self.own.label(), None);
         self.progress
@@ -352,8 +355,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             );
         }
 
-        // Start a new pending-reboot record. Any earlier attempt no longer holds the lock, so its
-        // list of services to wait for is obsolete.
+        // Start a new pending-reboot record, discarding any record of an earlier attempt. That
+        // attempt no longer holds the reboot lock, so the services that it recorded need not be
+        // waited for.
         self.pending = None;
         self.save(|_| {})?;
         if self.queued.is_none() {
@@ -418,8 +422,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     /// Leaves the cluster's queue, so that a reboot that cannot begin does not hold up other hosts.
     async fn leave_queue(&mut self) -> Result<(), RebootFailure> {
-        // Do not withdraw the request if the host is already drained. The drain shows that the
-        // cluster granted the reboot, even though the response was lost.
+        // Do not withdraw the reboot request if the host is already drained. A drain means that the
+        // cluster has granted the reboot, and that only its response was lost.
         if let (Some(daemon), Some(_), None) = (&self.daemon, &self.queued, self.drained_at) {
             daemon.leave_queue().await?;
         }
@@ -529,8 +533,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 /// - Below version 5, any turn that the host holds blocks the reboot.
 /// - From version 5 on, only a running turn does, so that a host can reboot after a failed change.
 ///
-/// Set `will_ask` if the host is about to queue for the reboot. From version 5 on, the queue
-/// enforces the wait, so this function returns `None`.
+/// `will_ask` means that the host is about to queue for the reboot. If it is set, the result is
+/// `None` from version 5 on, because the queue itself makes the reboot wait for the turn.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
     if records.has_shared_queue && will_ask {
         return None;

@@ -44,7 +44,8 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for the requests of one step of a reboot.
 const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The cluster access and error formatting that the calling command provides to a reboot.
+/// The interface through which a reboot reaches the cluster and formats errors. The command that
+/// starts the reboot implements it.
 pub(crate) trait RebootSession {
     fn client(&self) -> &Arc<Client>;
 

@@ -13,7 +13,8 @@ use crate::host::atomic_file::{self, PRIVATE};
 
 const DIRECTORY: &str = "/var/lib/etcd-reboot";
 
-/// The file that records a pending reboot. `etcd-reboot-finish.service` runs while it exists.
+/// The file that records a pending reboot. At boot, `etcd-reboot-finish.service` starts only if
+/// this file exists.
 const FILE: &str = "/var/lib/etcd-reboot/pending";
 
 const FORMAT: u32 = 1;
@@ -25,10 +26,10 @@ pub(super) struct Pending {
     format: u32,
     /// The boot id at the time when the reboot was requested.
     pub(super) boot: String,
-    /// Whether systemd may have been told to reboot. It is set just before that request, and
-    /// reverted if the request fails.
+    /// Whether systemd may have been told to reboot. This flag is set just before the call to
+    /// systemd, and is reverted if the call fails.
     pub(super) is_committed: bool,
-    /// The machine id under which this host takes the lock.
+    /// The machine id under which this host takes the reboot lock.
     pub(super) id: String,
     pub(super) name: String,
     pub(super) has_daemon: bool,
@@ -76,7 +77,8 @@ impl PendingFile {
     pub(super) fn try_open() -> Result<Option<Self>, RebootError> {
         let failed = |error| RebootError::Local(format!("cannot lock {DIRECTORY}: {error}"));
 
-        // Restrict the permissions even if the directory already exists, because any user who can open it can lock it.
+        // Set mode 0700 even if the directory already exists. Any user who can open the directory
+        // could take the lock, and so block reboots.
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)

@@ -82,7 +82,8 @@ pub(super) struct Before<'a> {
     /// Whether this host still holds the reboot lock from an earlier reboot, from which it has not
     /// yet recovered.
     pub(super) is_inherited: bool,
-    /// A description of the closed reboot window or systemd inhibitor that delays the reboot.
+    /// The reason why a reboot is not allowed now: the reboot window is closed, or a systemd
+    /// inhibitor is active.
     pub(super) restraint: Option<&'a str>,
     /// A description of ongoing work that the reboot must not interrupt, such as a rollout turn or
     /// a package upgrade.
@@ -155,7 +156,7 @@ impl Before<'_> {
 pub(super) struct After<'a> {
     pub(super) is_held: bool,
     pub(super) has_reboot_drain: bool,
-    /// Whether an operator has drained the host, so that its services are not expected back.
+    /// Whether an operator has drained the host. If so, its services are not expected to come back.
     pub(super) has_operator_drain: bool,
     /// The reason why the daemon is not healthy.
     pub(super) failure: Option<&'a str>,

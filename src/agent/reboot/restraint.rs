@@ -11,7 +11,8 @@ use tokio::time::sleep;
 use super::system;
 use super::window::RebootWindow;
 
-/// The polling interval for the reboot window and inhibitors. One long sleep would miss changes of the system clock.
+/// The interval for checking the reboot window and systemd's inhibitors. The window is polled
+/// because sleeping until it opens would miss changes of the system clock.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The directory in which logind has a file for each inhibitor.
@@ -36,10 +37,11 @@ pub(super) async fn wait_for_change(window: Option<RebootWindow>, known: &str) {
     }
 }
 
-/// Asks logind for an inhibitor that blocks shutdown, and describes it.
+/// Asks systemd-logind whether a program holds an inhibitor lock that blocks shutdown. Returns a
+/// description of that lock.
 ///
-/// This check cannot be left to `systemctl reboot`. Up to systemd 256, that command ignores inhibitors. Later
-/// versions refuse to reboot, but by then the host is already drained.
+/// This check cannot be left to `systemctl reboot`. Up to systemd 256, that command ignores
+/// inhibitors. Later versions refuse to reboot, but by then the host is already drained.
 async fn find_inhibitor() -> Option<String> {
     let call = [
         "--json=short",
@@ -58,8 +60,9 @@ async fn find_inhibitor() -> Option<String> {
         return inhibitors.iter().find_map(describe_blocking);
     }
 
-    // logind has not responded, which is normal on a host without D-Bus or logind. Delay the reboot
-    // only if there are inhibitor files.
+    // logind has not responded, which is normal on a host without D-Bus or logind. Fall back to the
+    // directory in which logind keeps a file per inhibitor, and delay the reboot only if it
+    // contains a file.
     let has_any = fs::read_dir(INHIBITORS).is_ok_and(|mut files| files.next().is_some());
     has_any.then(|| {
         format!("systemd-logind to list the inhibitors in {INHIBITORS}; see systemd-inhibit --list")

@@ -51,12 +51,13 @@ fn read_id(path: &str) -> Result<String, RebootError> {
     Ok(id.to_owned())
 }
 
-/// Returns a description of the running package manager, if any. The reboot must wait for it,
-/// because a package may request a reboot in the middle of an upgrade.
+/// Returns a description of the running package manager, if any. A package may request a reboot in
+/// the middle of an upgrade, so the reboot must wait until the package manager has finished.
 pub(super) fn find_package_change() -> Option<String> {
     let is_locked = |path: &&str| {
-        // Test for a conflict with a read lock, which finds only write locks. Existing read locks
-        // must not delay the reboot, because any user who can read the file can take one.
+        // Ask whether a read lock could be taken, because only a write lock would prevent that.
+        // Read locks must not delay the reboot, because any user who can read the file can take
+        // one.
         let probe = Flock::from(FlockType::ReadLock);
         File::open(path).is_ok_and(|file| matches!(fcntl_getlk(&file, &probe), Ok(Some(_))))
     };
@@ -106,9 +107,9 @@ pub(super) async fn run(program: &str, arguments: &[&str]) -> std::io::Result<Ou
     Command::new(program)
         .args(arguments)
         .env_remove("NOTIFY_SOCKET")
-        // Force a full reboot. If `/run/nextroot` exists, systemctl would otherwise do a soft
-        // reboot, which keeps the old kernel. It also keeps `/run/reboot-required`, so the host
-        // would reboot twice.
+        // Force a full reboot, because systemctl defaults to a soft reboot if `/run/nextroot`
+        // exists. A soft reboot would keep the old kernel, and would leave `/run/reboot-required`
+        // in place, causing a second reboot.
         .env("SYSTEMCTL_SKIP_AUTO_SOFT_REBOOT", "1")
         .stdin(Stdio::null())
         .process_group(0)

@@ -19,7 +19,7 @@ pub(crate) const LOCKSMITH_PREFIX: &str = "LOCKSMITHD_";
 
 const DAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
 
-/// For each of [`DAYS`], whether a window opens on it.
+/// The weekdays on which a reboot window opens, as flags in the order of [`DAYS`].
 type Days = [bool; 7];
 
 /// A recurring period in which reboots are allowed. It starts at a local wall-clock time, and lasts for a fixed duration.
@@ -88,9 +88,10 @@ impl RebootWindow {
     }
 }
 
-/// Parses the variables of a window file.
+/// Parses the variables in the file that configures the reboot window.
 ///
-/// Rejects invalid lines, because ignoring a typo, as systemd does, would let the host reboot at any time.
+/// Unlike systemd, rejects invalid lines. Ignoring a line with a typo would let the host reboot at
+/// any time.
 pub(crate) fn parse_file(text: &str) -> Result<WindowVariables, InvalidWindowLine> {
     let mut variables = BTreeMap::new();
     for (at, line) in text.replace("\r\n", "\n").split(['\n', '\r']).enumerate() {

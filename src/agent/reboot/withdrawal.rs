@@ -10,12 +10,15 @@ use crate::fleet::report::{HOLDING, Item, Items};
 use crate::fleet::rollout::to_service_keys;
 
 /// The maximum wait for a drained host to withdraw its service announcements and release its locks.
-/// Announcers and lock holders that remain are stopped by the shutdown.
+/// Any announcers and lock holders that remain after this time are stopped when the host shuts
+/// down.
 const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
 
-/// The time that a reboot waits, after `stop-delay`, for a hook such as a load balancer's to
-/// confirm a service's withdrawal. The reboot then proceeds with a warning. This timeout does not
-/// apply if the confirmation is mandatory.
+/// How long a reboot waits, after `stop-delay`, for a hook such as a load balancer's to confirm a
+/// service's withdrawal. The reboot then proceeds with a warning.
+///
+/// There is no timeout if the cluster requires the confirmation, as it normally does for a healthy
+/// instance of a redundant service.
 const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a reboot still waits for while the host is being drained.

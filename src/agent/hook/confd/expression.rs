@@ -19,7 +19,7 @@ pub(super) enum Expression {
     Literal(String),
     /// The current value, written as `.`.
     Dot,
-    /// `$name`, without the `$`.
+    /// A variable such as `$name`. Holds the name without the `$`.
     Variable(String),
     /// A field access such as `x.Name` or `x.Name.Other`.
     Fields(Box<Expression>, String),

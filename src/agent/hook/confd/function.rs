@@ -9,7 +9,8 @@ use Kind::{Other, Pair, Pairs, SortedPairs, Text, Texts};
 pub(super) enum Kind {
     Pair,
     Pairs,
-    /// The result of `sortKVByLength`. Unlike `Pairs`, such a list can be reversed in confd.
+    /// The key-value pairs that `sortKVByLength` returns. They have their own kind because confd's
+    /// `reverse` works on them, but has no effect on `Pairs`.
     SortedPairs,
     Text,
     Texts,
@@ -17,7 +18,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Returns the kind of the items of a list.
+    /// Returns the item type of this list type, or `Other` if `self` is not a known list type.
     pub(super) fn item(self) -> Self {
         match self {
             Pairs | SortedPairs => Pair,

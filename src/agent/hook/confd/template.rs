@@ -1,4 +1,5 @@
-//! Translates a Go template to Jinja: actions become tags, and each variable gets a unique name.
+//! Translates a Go template to Jinja. Each Go action (`{{ ... }}`) becomes a Jinja tag, and each
+//! variable gets a unique name.
 
 use std::collections::{HashMap, HashSet};
 
@@ -40,9 +41,9 @@ enum Block {
 struct Scope {
     block: Block,
     dot: Option<Code>,
-    /// The Jinja code for each Go variable. It is `None` after the variable's list was sorted or
-    /// reversed. The variable must not be used then, because confd reorders the list in place but
-    /// the Jinja translation does not.
+    /// The Jinja code for each Go variable, or `None` if the variable can no longer be used. That
+    /// happens once the template sorts or reverses a list in the variable: confd reorders the list
+    /// in place, but the Jinja translation does not.
     variables: HashMap<String, Option<Code>>,
     /// The variables declared in the block's condition, which stay visible in its `else` branch.
     condition_variables: HashMap<String, Option<Code>>,
@@ -68,7 +69,8 @@ struct Translation {
     remarks: Vec<Remark>,
 }
 
-/// Translates a Go template; the result begins with the statement `header`.
+/// Translates a Go template to Jinja, and inserts the Jinja statement `header` before the
+/// template's body.
 pub(super) fn translate(text: &str, header: &str) -> (String, Vec<Remark>) {
     let pieces = scan(text);
     let mut this = Translation::default();
@@ -124,8 +126,9 @@ fn split_name(text: &str) -> Option<(&str, &str)> {
 }
 
 impl Translation {
-    /// Records a template definition or a variable reassignment, if `piece` is one. This runs as a
-    /// first pass, because translating an action can depend on what comes later in the template.
+    /// Records `piece` if it defines a named template or reassigns a variable. This is done in a
+    /// first pass, because the translation of a `{{ ... }}` action can depend on what comes later
+    /// in the template.
     fn collect_declarations(&mut self, piece: &Piece<'_>) {
         let Piece::Action(_, action) = piece else {
             return;
@@ -378,12 +381,12 @@ impl Translation {
         }
     }
 
-    /// Forbids later reads of the variable that holds `list`, after the template sorts or reverses
+    /// Marks the variable that holds `list` as unusable, after the template has sorted or reversed
     /// the list. confd reorders the list in place but the Jinja translation does not, so a later
     /// read would give a different result.
     ///
-    /// Returns whether this prevents all later reads. For example, it does not if the next loop
-    /// iteration can read the variable again.
+    /// Returns `false` if the template might still read the list, for example in the next loop
+    /// iteration.
     fn invalidate_list(&mut self, list: &Expression) -> bool {
         let Expression::Variable(name) = list else {
             return matches!(list, Expression::Call(..));

@@ -63,7 +63,8 @@ impl Writer {
     }
 }
 
-/// Quotes `text` as a Jinja string literal. A literal with control characters is marked `safe`, so that it may be printed.
+/// Quotes `text` as a Jinja string literal. Appends `| safe` if the text has control characters,
+/// because the template engine refuses to print them without it.
 pub(super) fn quote(text: &str) -> String {
     let escapes = [
         ('\\', r"\\"),

@@ -28,15 +28,15 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 /// the events that it was about to read.
 const ATTEMPTS_MAX: usize = 6;
 
-/// The data from which changes are recovered after a gap in the event history.
+/// The keys and events that an event hook reads to find the changes that its watch has missed.
 pub(super) struct CatchUp {
     pub(super) listing: Listing,
     /// The missed v2 events that could still be read from the member's history, up to the index of
     /// `listing`. Their keys are skipped when changes are derived from `listing`, so that no change
     /// is reported twice.
     pub(super) events: Vec<Item>,
-    /// Whether every v3 key that is stale in `listing` was found and added to `listing.exempt`. A
-    /// key is stale there if the hook has already handled a newer change of it.
+    /// Whether `listing.exempt` is known to include every v3 key for which the hook has already
+    /// handled a change newer than the listing.
     pub(super) exempts_ahead: bool,
 }
 
@@ -82,10 +82,10 @@ pub(super) async fn read(
                             listing.exempt.extend(keys?);
                             exempts_ahead = true;
                         }
-                        // The read times out if an expected event is no longer readable. Fall back
-                        // to skipping each key that the hook has handled at a newer revision than
-                        // the listing's. The command may run again for those keys, but never with
-                        // the listing's older values.
+                        // Replaying the history has timed out, which happens if an expected event
+                        // is no longer readable. As a fallback, skip each key that the hook has
+                        // already handled at a revision newer than the listing. The command may run
+                        // again for those keys, but never with the listing's older values.
                         Err(_) => {
                             let known = ledger.known().iter();
                             let later = known.filter(|(_, version)| version.index > revision);
@@ -118,8 +118,9 @@ pub(super) async fn read(
     }))
 }
 
-/// Returns the v3 keys that have an already handled change above the revision `reached`. Replays
-/// the event history to find them, because `ledger` does not record the names of deleted keys.
+/// Returns the v3 keys for which the hook has already handled a change newer than the revision
+/// `reached`. Finds the keys by replaying the event history, because `ledger` does not record the
+/// names of deleted keys.
 async fn read_keys_ahead(
     client: &Arc<Client>,
     subject: &Subject,
@@ -162,9 +163,11 @@ pub(super) async fn audit(
         return Ok(listing);
     }
 
-    // Exempt a missing key from the audit if the history shows that the watch may still deliver its
-    // deletion. If the history is unreadable, exempt all missing keys. That is safe, because the
-    // watch then fails too, and the hook rereads all keys.
+    // Do not report a missing key as a missed deletion if the history shows that the watch may
+    // still deliver that deletion.
+    //
+    // If the history is unreadable, report none of the missing keys. No deletion is lost, because
+    // the watch then fails too, which makes the hook reread all keys.
     if subject.api == Api::V3 {
         if let Ok(range) = v3::read(client, subject, handled).await
             && range.coverage == listing.coverage
@@ -218,8 +221,8 @@ async fn read_rest(
             Err(error) => ReadError::from(error),
         };
         let oldest = error.oldest_index().ok_or(error)?;
-        // Start further past the oldest event on each retry, because under a steady write load that
-        // event is evicted before the next request arrives.
+        // Retry from the oldest event that the member still has. On later retries, skip ahead by a
+        // growing margin, because steady writes can evict that event before the request arrives.
         since = oldest.saturating_add(if attempt == 0 { 0 } else { 4 << (2 * attempt) });
     }
     Ok(None)

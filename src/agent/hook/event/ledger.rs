@@ -87,7 +87,7 @@ pub(crate) struct Ledger {
     cluster: Option<String>,
 }
 
-/// The update that a handled change makes to the ledger's list of existing keys.
+/// The effect of a handled change on an event hook's list of existing keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum KeyUpdate {
     /// The key was created or updated, and now has the given version.
@@ -174,8 +174,8 @@ impl Ledger {
         self.known.extend(kept);
     }
 
-    /// Returns whether some known keys may date from a previous cluster. If so, the caller must
-    /// list the keys to learn which of them still exist.
+    /// Returns whether some recorded keys may come from a cluster that has since been replaced. If
+    /// so, the caller must list the keys to learn which of them still exist.
     pub(crate) fn has_keys_of_another(&self) -> bool {
         self.handled == 0 || self.known.values().any(|version| version.index == 0)
     }
@@ -205,7 +205,8 @@ impl Ledger {
         is_partial
     }
 
-    /// Returns the keys that exist according to the handled changes.
+    /// Returns the hook's record of which keys exist. It reflects only the changes that the hook
+    /// has handled.
     pub(crate) fn known(&self) -> &KnownKeys {
         &self.known
     }
@@ -216,7 +217,8 @@ impl Ledger {
         self.taken
     }
 
-    /// Records a change as pending. Returns false if it is already handled.
+    /// Records that the change at index `position` is waiting to be handled. Returns false if the
+    /// change has already been handled.
     pub(crate) fn take(&mut self, position: u64) -> bool {
         let is_new = position > self.handled && !self.above.contains(&position);
         if is_new {
@@ -233,14 +235,16 @@ impl Ledger {
         !item.place.is_some_and(is_handled) && self.take(item.position)
     }
 
-    /// Records that no further changes will arrive up to `position`.
+    /// Records that all changes up to the index or revision `position` have been received.
     pub(crate) fn skip_to(&mut self, position: u64) {
         self.taken = self.taken.max(position);
         self.advance();
     }
 
-    /// Resets the handled index to `position`, but keeps the known keys. Call this after the
-    /// cluster's store was replaced, and only while no change is pending.
+    /// Resets the hook's progress, so that exactly the changes up to index `position` count as
+    /// handled. Keeps the list of known keys.
+    ///
+    /// Call this after the cluster's store was replaced, and only while no change is pending.
     pub(crate) fn restart_at(&mut self, position: u64) {
         self.handled = position;
         self.taken = position;
@@ -255,7 +259,8 @@ impl Ledger {
         self.above.last().copied().max(partial)
     }
 
-    /// Returns whether `item` has already been handled, although an earlier change has not.
+    /// Returns whether `item` was handled out of order, ahead of an earlier change that is still
+    /// pending.
     pub(super) fn is_ahead(&self, item: &Item) -> bool {
         let is_handled = |place| self.places.contains(&(item.position, place));
         self.above.contains(&item.position) || item.place.is_some_and(is_handled)
@@ -320,7 +325,7 @@ impl Ledger {
             .then(|| KeyUpdate::Set(parent.to_owned(), change.event.node.modified_index.into()))
     }
 
-    /// Applies `update` to the known keys, without changing the handled index.
+    /// Applies `update` to the list of existing keys. Does not mark any change as handled.
     pub(crate) fn apply(&mut self, update: &KeyUpdate) {
         match update {
             KeyUpdate::Set(key, version) => {
@@ -347,8 +352,8 @@ impl Ledger {
         }
     }
 
-    /// Advances `handled` to just before the first pending change. Drops the records of
-    /// out-of-order changes that `handled` now covers.
+    /// Advances the index `handled` to just before the first pending change. Changes up to that
+    /// index no longer need individual records, so those are dropped.
     fn advance(&mut self) {
         let first_open = self.open.keys().next();
         self.handled = match first_open {

@@ -78,7 +78,8 @@ pub(crate) enum Completion {
     /// The command succeeded. Holds the changes that the run covered: several, if debouncing merged
     /// them. The caller must call [`Queue::settle`].
     Handled(Vec<Item>),
-    /// The last attempt failed. The caller decides whether these changes count as handled.
+    /// The command failed, and has no retries left. Holds the changes that the run covered. The
+    /// caller decides whether they count as handled.
     Failed(Vec<Item>),
     /// The command runs again after this delay.
     Retry(Duration),
@@ -193,7 +194,8 @@ impl Queue {
         Some(job)
     }
 
-    /// Returns when the next debounce or retry delay ends, or `None` if there is none or the concurrency limit is reached.
+    /// Returns the time at which the next debounce or retry delay ends. Returns `None` if no change
+    /// is delayed, or if the concurrency limit is reached.
     pub(crate) fn due_at(&self, now: Instant) -> Option<Instant> {
         if self.running >= self.rules.concurrency {
             return None;

@@ -1,10 +1,11 @@
 //! Finds the changes that a watch missed, by comparing the current tree with the known keys. This
 //! module does no I/O.
 //!
-//! A new or modified key yields a `set` change, and a key that no longer exists yields a `delete`.
-//! A non-empty directory is represented by its children. A key that was both created and removed
-//! while the watch was interrupted goes unnoticed. If a key changed several times, only its last
-//! change is reported.
+//! - A new or modified key yields a `set`. If it changed several times, only the last change is
+//!   reported.
+//! - A key that no longer exists yields a `delete`.
+//! - A new directory that has children yields changes for the children instead of itself.
+//! - A key that was both created and removed while the watch was interrupted goes unnoticed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +34,7 @@ pub(crate) struct Listing {
     pub(crate) index: u64,
     /// The watched keys and directories, flattened into a map by path.
     nodes: BTreeMap<String, Listed>,
-    /// Warnings about the keys that were left out.
+    /// Warnings about the keys that are skipped because of their names (see `omitted`).
     pub(crate) warnings: Warnings,
     /// The v3 keys that are skipped because their names cannot be passed to the command.
     pub(super) omitted: BTreeSet<Bytes>,
@@ -134,7 +135,8 @@ impl Listing {
         listing
     }
 
-    /// Excludes keys whose names contain a NUL byte, so that they are reported neither as changed nor as deleted.
+    /// Excludes keys whose names contain a NUL byte, because an environment variable cannot hold
+    /// such a name. These keys are reported neither as changed nor as deleted.
     pub(super) fn omit_nul(&mut self, known: &KnownKeys) {
         let found = self
             .nodes
@@ -154,9 +156,10 @@ impl Listing {
         known.keys().filter(is_missing)
     }
 
-    /// Excludes the keys affected by `events` when this listing is compared with the known keys, so
-    /// that their changes are not reported twice. `events` must hold every v2 event from index
-    /// `since` on.
+    /// Marks the keys that `events` affect, so that they are skipped when changes are derived from
+    /// this listing. Without the marks, those changes would be reported twice.
+    ///
+    /// `events` must hold every v2 event from index `since` on.
     pub(super) fn exempt_changed(&mut self, known: &KnownKeys, since: u64, events: &[Item]) {
         let mut changed = BTreeSet::new();
         let mut removed = BTreeSet::new();
@@ -173,8 +176,9 @@ impl Listing {
                 .any(|(end, _)| removed.contains(&key[..end]))
         };
 
-        // Also exempt the directories created from index `since` on. `changed` may lack them,
-        // because creating a parent directory implicitly produces no event.
+        // Also exclude the directories created at or after index `since`. `changed` may lack them,
+        // because there is no event for a directory that is created automatically as a new key's
+        // parent.
         let nodes = self.nodes.values().map(|listed| &listed.node);
         let created = nodes.filter(|node| node.dir && node.modified_index >= since);
         self.exempt.extend(created.map(|node| node.key.clone()));
@@ -192,12 +196,12 @@ impl Listing {
             .collect()
     }
 
-    /// Returns the keys that have not changed although the store was replaced. `known` holds their
-    /// versions in the previous store.
+    /// Returns the keys that are the same in this listing as they were before the cluster's store
+    /// was replaced. `known` holds the keys' versions in the old store.
     ///
-    /// Normally both the index and the value digest must match, because equal indices in unrelated
-    /// stores may be a coincidence. After a restore from a backup, the same value at an earlier
-    /// index also counts as unchanged.
+    /// Normally both a key's index and its value digest must match, because equal indices in
+    /// unrelated stores may be a coincidence. After a restore from a backup, the same value at an
+    /// earlier index also counts as unchanged.
     pub(crate) fn kept(&self, known: &KnownKeys) -> KnownKeys {
         let is_restored = self.index >= RESTORED_INDEX_MIN;
         let kept = self.nodes.iter().filter_map(|(key, listed)| {
@@ -255,7 +259,11 @@ impl Listing {
         self.nodes.get(&node.key)?.version().digest
     }
 
-    /// Returns the changes relative to `known`: removals first (children before parents), then existing keys, oldest first.
+    /// Compares this listing with the `known` keys, and returns the resulting changes in this
+    /// order:
+    ///
+    /// 1. Removed keys, with children before their parents.
+    /// 2. The existing keys that `selection` includes, by ascending modification index.
     pub(crate) fn changes(&self, known: &KnownKeys, selection: Selection) -> Vec<Item> {
         let removed = self.missing(known).rev();
         let mut items: Vec<Item> = removed.map(|key| self.removal(key)).collect();

@@ -54,7 +54,7 @@ impl Saver {
         }
     }
 
-    /// Returns whether there is no state file, so that nothing is saved.
+    /// Returns whether saving is disabled, as it is for a watch without a state file.
     pub(crate) fn is_off(&self) -> bool {
         self.state.is_none() && self.work.is_none()
     }
@@ -86,7 +86,11 @@ impl Saver {
         self.keys.clear();
     }
 
-    /// Starts a background write if one is needed and none is in progress. `ledger` must reflect all buffered lines.
+    /// Starts writing the state file in the background, if a write is needed and none is in
+    /// progress.
+    ///
+    /// `ledger` must include the changes in all buffered lines, because the file may be rewritten
+    /// from `ledger` instead of appended to.
     pub(crate) fn start(&mut self, ledger: &Ledger) {
         if self.lines.is_empty() && !self.rewrite {
             return;

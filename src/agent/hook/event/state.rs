@@ -80,7 +80,8 @@ struct Line {
 pub(crate) struct EventStateFile {
     path: PathBuf,
     _lock: Lock,
-    /// The handle for appending. `None` before the first rewrite and after a failed write.
+    /// The handle for appending. `None` until this process has written the file in full, and after
+    /// a failed write.
     file: Option<File>,
     lines: usize,
 }
@@ -180,11 +181,12 @@ impl EventStateFile {
         self.file.is_none() || self.lines > SPARE_LINES + 4 * ledger.known().len()
     }
 
-    /// Atomically replaces the file's content with `text`. Blocks until it is synced.
+    /// Atomically replaces the state file's content with `text`. Blocks until the file is synced.
     ///
     /// # Errors
     ///
-    /// The system's error if the new file cannot be written, synced or renamed; the old file is still there.
+    /// Fails if the new file cannot be written, synced or renamed, which leaves the old file in
+    /// place. Also fails if the directory cannot be synced after the rename.
     pub(crate) fn replace(&mut self, text: &str) -> io::Result<()> {
         self.file = None;
         let file = replace_file(&self.path, text)?;
@@ -212,11 +214,13 @@ impl EventStateFile {
     }
 }
 
-/// Atomically replaces `path` with a private file that contains `text`. Blocks until it is synced.
+/// Atomically replaces `path` with a file that contains `text`, and that only its owner may access.
+/// Blocks until the file is synced.
 ///
 /// # Errors
 ///
-/// The system's error if the new file cannot be written, synced or renamed; the old file is still there.
+/// Fails if the new file cannot be written, synced or renamed, which leaves the old file in place.
+/// Also fails if the directory cannot be synced after the rename.
 pub(crate) fn replace_file(path: &Path, text: &str) -> io::Result<File> {
     atomic_file::write(path, text.as_bytes(), atomic_file::PRIVATE)
 }
@@ -255,7 +259,8 @@ pub(crate) fn format_all(subject: &Subject, ledger: &Ledger) -> String {
     text
 }
 
-/// Returns the lines to append for a handled change. `ledger` must already include the change.
+/// Returns the lines to append to the state file for a handled change. `ledger` must already
+/// include the change.
 pub(crate) fn format_change(position: u64, update: &KeyUpdate, ledger: &Ledger) -> String {
     let (key, at, gone) = match update {
         KeyUpdate::Set(key, version) => (Some(key.clone()), Some(version.index), None),

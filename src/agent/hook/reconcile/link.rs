@@ -82,9 +82,9 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         return Ok((attributes, Some(acl)));
     }
 
-    // The ACL of the link's target is not copied in this case, so restrict the new file to its
-    // owner. Keeping the group bits could widen access, because on a file with an ACL they hold the
-    // ACL mask.
+    // If the link's target has an ACL, restrict the new file to its owner, because the ACL is not
+    // copied here. The target's group bits hold the ACL mask, so keeping them without the ACL could
+    // widen access.
     if has_acl {
         attributes.mode &= !(GROUP | OTHERS);
     }
@@ -100,8 +100,8 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         }
     }
     if !can_keep_owner {
-        // The new file may belong to a different group. So that nobody gains access, give its group
-        // and others only the permissions that both had on the link's target.
+        // The new file may get a different group than the link's target has. Set both the "group"
+        // and "other" permission bits to their intersection, so that nobody gains access.
         let shared = attributes.mode & (attributes.mode >> 3) & OTHERS;
         attributes =
             Attributes::from_mode(attributes.mode & !(GROUP | OTHERS) | (shared << 3) | shared);
@@ -118,10 +118,11 @@ fn resolve(target: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Lists the directories above a symlink's `target` that lack execute permission for other users.
+/// Lists the directories that keep other users away from a symlink's `target`: its ancestors
+/// without execute permission for others.
 ///
-/// `directory` is where a new file will replace the symlink. It and its ancestors are skipped,
-/// because they restrict access to the new file too.
+/// Skips `directory`, which contains the symlink, and its ancestors. They will also protect the
+/// file that replaces the symlink.
 fn list_private_ancestors(target: &Path, directory: &Path) -> io::Result<Vec<Metadata>> {
     let mut barriers = Vec::new();
     for ancestor in target

@@ -36,9 +36,9 @@ pub(crate) struct StatePlan {
     pub(crate) name: String,
     /// The hook's first watched key. It is also saved in the state file.
     pub(crate) subject: Subject,
-    /// The watched key that identifies the hook's rollout; normally `subject`. An edited hook
-    /// definition keeps the previous definition's key here, if the previous definition had
-    /// `rollout`.
+    /// The watched key that identifies the hook's rollout. It is normally `subject`. If `previous`
+    /// is set and has `rollout`, it is the `subject` of `previous`, so that the edited hook is
+    /// applied in the existing rollout.
     pub(super) rollout_subject: Subject,
     /// The plan of the last successful hook version. Set only if the hook is defined in a key, and
     /// that definition has changed since.
@@ -50,7 +50,8 @@ pub(crate) struct StatePlan {
     pub(super) more_keys: Vec<String>,
     pub(super) wait: Wait,
     pub(super) files: Vec<FilePlan>,
-    /// The hook's command, with empty `words` if there is none. Checks run with the same user, environment and timeout.
+    /// The hook's command; `spec.words` is empty if the hook has none. The hook's `check` commands
+    /// use the same user, environment and timeout.
     pub(crate) spec: Arc<CommandSpec>,
     /// The health check that must pass after the hook's command.
     pub(crate) verify: Option<CommandSpec>,
@@ -68,8 +69,8 @@ pub(crate) struct StatePlan {
     /// The environment variables that templates can read with `env()`.
     pub(super) variables: Variables,
     pub(super) host: HostVariable,
-    /// The cached results of checking whether a template's output depends on iteration order.
-    /// They let the next rendering skip that check, which costs a second pass.
+    /// The cached results of checking whether sorting a template's mappings changes its output. The
+    /// check is costly, because it renders the template a second time.
     pub(super) order_verdicts: Arc<Mutex<OrderVerdicts>>,
 }
 
@@ -153,8 +154,9 @@ impl StatePlan {
         self.verify.is_some() || self.rolls_back || self.at_once.is_some()
     }
 
-    /// Returns whether announcers wait for this hook to apply changes of their keys, as they do for
-    /// a load balancer's hook. Such a hook is called a *follower*.
+    /// Returns whether this hook is a *follower*, such as a load balancer's hook. After an
+    /// announcer writes or removes its key, it waits for the followers of that key to apply the
+    /// change.
     pub(crate) fn is_follower(&self) -> bool {
         self.at_once.is_none() && self.hook.turn.may_follow
     }
@@ -167,8 +169,9 @@ impl StatePlan {
         }
     }
 
-    /// Returns the names in the hook's `services` setting that must already exist before a turn.
-    /// Omits a service whose unit file this hook writes, because the turn may create that service.
+    /// Returns the services in the hook's `services` setting that are expected to exist before a
+    /// turn. Omits a service whose unit file this hook writes, because the turn may create that
+    /// service.
     pub(crate) fn list_expected_services(&self) -> Vec<String> {
         let writes_unit = |name: &str| {
             let unit = format!("{}.service", name.trim_end_matches(".service"));
@@ -311,7 +314,8 @@ impl StatePlan {
     pub(super) fn signature(&self) -> Signature {
         let templates = self.files.iter().filter_map(|file| match &file.text {
             // Resolve a symlinked template, so that an edit of the link's target is detected.
-            // Output paths are not resolved, because writing a file does not follow symlinks.
+            // Output paths are not resolved, because the hook does not follow symlinks when it
+            // writes its files.
             TemplateText::File(path) => Some(path.canonicalize().unwrap_or_default()),
             TemplateText::Inline(_) | TemplateText::Key(_) => None,
         });
@@ -369,8 +373,8 @@ impl FilePlan {
         })
     }
 
-    /// Returns one path in each directory that must exist: `dest`, and a placeholder name in
-    /// `check_dir` if that is set.
+    /// Returns the paths whose parent directories must exist before the file can be written. These
+    /// are `dest` and, if `check_dir` is set, a placeholder file name in that directory.
     pub(super) fn list_places(&self) -> impl Iterator<Item = PathBuf> {
         let checked = self
             .check_dir

@@ -1,5 +1,5 @@
-//! Runs one state hook. When its keys change, the `schedule` module decides when to render its
-//! files, and the `guard` module installs them and runs the command.
+//! Runs one state hook. When the watched keys change, the `schedule` module decides when to render
+//! the templates. The `guard` module then installs the rendered files and runs the hook's command.
 
 use std::cell::OnceCell;
 use std::fs::File;
@@ -65,8 +65,8 @@ struct Run {
     guard: JoinSet<u8>,
     /// The channel that passes the latest rendered files to the `guard` task, which applies them.
     targets: watch::Sender<Option<Prepared>>,
-    /// The number of the latest request, made for example by `rollout wait`, that this hook reread
-    /// its hook file and keys. The `guard` task receives it from the cluster.
+    /// The number of the latest request to reread the hook file and the keys. Commands such as
+    /// `rollout wait` make these requests, and the `guard` task receives them from the cluster.
     probe: watch::Sender<u64>,
 }
 
@@ -179,9 +179,9 @@ pub(in crate::agent::hook) fn to_progress(plan: &StatePlan) -> HookProgress {
     }
 }
 
-/// Creates the status in which this hook reports which service announcements it has applied.
-/// Announcers wait on that status, for example until a load balancer has removed their service.
-/// Returns `None` if announcers do not wait for this hook.
+/// Creates the part of the hook's status that announcers read, or returns `None` if they do not
+/// wait for this hook. For example, it tells an announcer when a load balancer's hook has removed
+/// its service.
 fn to_follower(plan: &StatePlan) -> Option<FollowerFacts> {
     if !plan.is_follower() {
         return None;
@@ -209,8 +209,9 @@ impl Run {
         let mut probe = self.probe.subscribe();
 
         loop {
-            // Do not render while the hook's command is running, because the keys may change again
-            // before the command ends. Hooks with `verify`, rollback or `rollout` do not wait.
+            // Postpone rendering while the hook's command is running, because the keys may change
+            // again before the command ends. A hook with `verify`, rollback or `rollout` renders
+            // even during its command.
             let is_wanted = self.plan.is_guarded() || own_writes.borrow().is_some();
             let is_idle = !is_stopping && self.work.is_empty() && is_wanted;
             if is_idle && self.schedule.begin(Instant::now()) {
@@ -332,7 +333,7 @@ impl Run {
         }
     }
 
-    /// Passes a finished rendering to the task that applies it. Returns an exit code if a failure
+    /// Passes the rendered files to the task that applies them. Returns an exit code if a failure
     /// stops the hook.
     fn handle_prepared(&mut self, ended: Result<Option<Prepared>, JoinError>) -> Option<u8> {
         match ended {
@@ -347,10 +348,10 @@ impl Run {
                 );
                 self.signature.clone_from(&prepared.signature);
 
-                // Discard the rendered files if they come from an outdated definition of the hook.
-                // Make an exception if the hook must pause (`hold`), because `prepared` carries
-                // that signal to the task that applies files. While paused, that task only restores
-                // lost files.
+                // Discard files that were rendered from an outdated definition of the hook.
+                //
+                // Do not discard a result with `hold` set, because it tells the task that applies
+                // files to pause. That task then only restores lost files.
                 self.notify
                     .update(name, |status| status.is_outdated = prepared.is_outdated);
                 if prepared.is_outdated && prepared.hold.is_none() {
@@ -359,8 +360,8 @@ impl Run {
                 }
 
                 self.show_warnings(&prepared);
-                // Schedule a retry if rendering failed. The `guard` task, which receives the
-                // result, does not retry rendering by itself.
+                // Schedule a retry if rendering failed, because the task that applies the files
+                // does not retry rendering.
                 if prepared.files.is_err() && prepared.hold.is_none() {
                     self.schedule.fail(&prepared.digest, Instant::now());
                 } else {
@@ -369,8 +370,8 @@ impl Run {
                 self.targets.send_replace(Some(prepared));
                 None
             }
-            // Rendering ended without a result. Exit with code 1, unless the hook is already
-            // stopping: then the task that applies the files must be allowed to finish.
+            // Exit with code 1, because rendering ended without a result. If the hook is already
+            // stopping, keep running instead, so that the task that applies the files can finish.
             Ok(None) => (*self.stage.borrow() < Stage::Stopping).then_some(1),
             Err(error) => {
                 // Exit with an error, because the task panicked or was aborted, which should never
@@ -453,9 +454,10 @@ impl Run {
         self.seen = state;
     }
 
-    /// Reports changes to unreadable keys as applied. The hook gets no events for keys that it may
-    /// not read, so its applied index would otherwise fall behind. Must not be called during a
-    /// rendering.
+    /// Advances the hook's reported progress past changes to keys that the hook lacks permission to
+    /// read. The hook gets no events for those keys, so it would seem to be lagging.
+    ///
+    /// Must not be called while templates are being rendered.
     fn skip_unreadable_changes(&self) {
         if self.seen.unreadable.is_none() || self.schedule.due_at().is_some() {
             return;
@@ -475,12 +477,13 @@ impl Run {
         });
     }
 
-    /// Keeps the applied index in the hook's status accurate. It can become wrong when the watch
-    /// restarts, or when an event is dropped because the keys were just reread.
+    /// Corrects the index that the hook reports as applied. That index can be too high if the watch
+    /// has restarted after a restore from backup. It can be too low if a watch event was skipped
+    /// because the keys had just been reread.
     fn correct_confirmation(&mut self, state: &FeedState) {
-        // An event is skipped if a reread of the keys has already picked up its change. Render
-        // again anyway, so that the hook reports the event's index as applied. An announcer may be
-        // waiting for that index, even if its write changed no value.
+        // The watch skips an event if a reread of the keys has already picked up its change. Render
+        // again after such a skip, so that the hook reports the event's index as applied. An
+        // announcer may be waiting for that index, even if the announcer's write changed no value.
         let rendered = self.targets.borrow().as_ref().map(|last| last.index);
         if state.overtaken != self.seen.overtaken && rendered < Some(state.overtaken) {
             self.schedule.mark_changed(Instant::now());

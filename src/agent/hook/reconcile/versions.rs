@@ -19,7 +19,8 @@ use crate::agent::hook::subject::Subject;
 use crate::agent::hook::v3::Warnings;
 use crate::client::Client;
 
-/// The steps that a new hook version must run even if it changes no file.
+/// The steps that must run to test an edited hook definition, even if the edit changes no rendered
+/// file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum UntriedSteps {
     None,
@@ -30,9 +31,11 @@ pub(super) enum UntriedSteps {
 }
 
 impl StatePlan {
-    /// Returns the keys to watch: the hook's configured keys, and the key that stores its
-    /// definition, if any. That key is omitted if the others cover it, or the host may no longer
-    /// read it.
+    /// Returns the keys to watch: the hook's configured keys, and the key that stores the hook's
+    /// definition, if any.
+    ///
+    /// Omits the definition's key if a configured key already covers it, or if the host has lost
+    /// permission to read it.
     pub(in crate::agent::hook) fn watched_subjects(&self) -> Vec<Subject> {
         let mut subjects = self.subjects();
 
@@ -53,18 +56,16 @@ impl StatePlan {
         !self.hook.is_detached && self.differs_from_key(tree)
     }
 
-    /// Returns whether the hook's definition in the cluster may have changed unnoticed.
-    ///
-    /// This is only possible if the host has lost read access to the defining key, and so no longer
-    /// watches that key. Returns false for all other hooks.
+    /// Returns whether the key that defines this hook may have changed unnoticed. This can happen
+    /// only if the host has lost read access to the key, and has therefore stopped watching it.
     pub(super) async fn may_be_replaced(&self, client: &Client) -> bool {
         let (Some(source), true) = (&self.hook.source, self.hook.is_detached) else {
             return false;
         };
 
-        // Treat the running definition as outdated if it has never succeeded on this host. It may
-        // have failed on other hosts and been reverted, which this host cannot see without access
-        // to the key.
+        // Treat the running hook definition as outdated if it has never succeeded on this host. The
+        // definition may have failed on other hosts and been reverted. This host would not notice,
+        // because it cannot read the key that stores the definition.
         if self.is_untried(&RenderRecord::peek(&self.state)) {
             return true;
         }
@@ -126,9 +127,10 @@ impl StatePlan {
         self.previous = Some(Arc::new(previous));
     }
 
-    /// Returns whether the hook must restart to drop the rollout and rollback settings that it
-    /// inherited from its previous definition. That is due once the edited definition has
-    /// succeeded.
+    /// Returns whether the hook must restart to drop its inherited settings.
+    ///
+    /// An edited hook definition inherits the rollout and rollback settings of the previous
+    /// definition. It needs them only until it has succeeded on this host.
     pub(super) fn has_finished_transition(&self, record: &RenderRecord) -> bool {
         let has_inherited = self.at_once != self.hook.at_once
             || self.rolls_back != self.hook.rolls_back
@@ -166,7 +168,8 @@ impl StatePlan {
         })
     }
 
-    /// Returns the steps that a new hook version must run even if its files are already up to date.
+    /// Returns which steps (checks or command) must run to test a new or edited hook definition,
+    /// even if the rendered files are already up to date.
     pub(super) fn find_untried_steps(&self, record: &RenderRecord) -> UntriedSteps {
         if !self.is_untried(record) {
             return UntriedSteps::None;
@@ -175,8 +178,9 @@ impl StatePlan {
         match record.hook.as_ref().map(|passed| passed.parse()) {
             Some(Ok(passed)) => compare(&passed, &self.hook),
             Some(Err(_)) => UntriedSteps::Command,
-            // If no version of the hook has succeeded yet, require only its checks. A new hook that
-            // changes no file can then take over a running service without restarting it.
+            // If no version of the hook has succeeded yet, require its checks but not its command.
+            // A new hook whose files are already up to date then does not restart the running
+            // service.
             None if has_checks(&self.hook) => UntriedSteps::Checks,
             None => UntriedSteps::None,
         }

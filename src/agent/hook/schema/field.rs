@@ -21,7 +21,7 @@ const WAIT_MAX_FACTOR: u32 = 10;
 /// The maximum number of keys per hook. Each key needs its own watch.
 pub(crate) const KEYS_MAX: usize = 16;
 
-/// A validation error: what was expected, what was found, and where.
+/// A validation error for the value of a setting in a hook file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Expected {
     pub(super) what: &'static str,

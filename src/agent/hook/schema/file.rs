@@ -75,8 +75,8 @@ pub(crate) struct KeySource {
     pub(crate) text: String,
 }
 
-/// Prints settings that were added after 0.3.0 only if they are used, so that the output stays the
-/// same across releases.
+/// Formats the hook identically across releases. A setting that was added after 0.3.0 is therefore
+/// printed only if the hook uses it.
 ///
 /// Rollouts identify a hook's definition by a digest of this output. If an upgrade changed the
 /// output, the hook would appear edited, and a halted rollout would resume.
@@ -528,7 +528,8 @@ impl Fields<'_> {
         self.optional(name, field::boolean).unwrap_or(default)
     }
 
-    /// Rejects the settings that are valid only for the other kind of hook (event or state).
+    /// Rejects the settings that are valid only for the other kind of hook (event or state). Also
+    /// rejects template settings, such as `vars`, if the hook has no `templates`.
     fn check_kind(&mut self, kind: HookKind) {
         let has_templates = self.mapping.get("templates").is_some();
         let others = HOOK_KEYS.iter().filter(|key| {

@@ -77,7 +77,6 @@ pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, 
 }
 
 impl KeySource {
-    /// Parses and validates the stored hook definition.
     pub(crate) fn parse(&self) -> Result<Hook, KeyHookError> {
         parse_key_hook(self.api, &self.key, self.text.as_bytes())
     }

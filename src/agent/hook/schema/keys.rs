@@ -10,7 +10,7 @@ use Shape::{Command, Group, Mode, Number, Switch, Templates, Text, Texts, Variab
 pub(crate) struct HookKey {
     pub(crate) name: &'static str,
     pub(crate) shape: Shape,
-    /// The key's default value, or an example if it has no default.
+    /// The setting's default value, or an example if it has no default.
     pub(crate) value: &'static str,
     /// Whether `value` is the default rather than an example.
     pub(crate) is_default: bool,

@@ -65,7 +65,7 @@ pub(crate) enum SourceError {
     Unverified,
 }
 
-/// Parses the text of a `hooks-from` opt-in file.
+/// Parses the `hooks-from` file, which lists the key prefixes from which this host loads hooks.
 pub(crate) fn parse_opt_in(text: &str) -> Result<HookPrefixes, OptInError> {
     let mapping = read_mapping(text).map_err(OptInError::Syntax)?;
     if let Some(key) = mapping.other_keys(&["api", "prefixes"]).next() {

@@ -49,8 +49,10 @@ impl StoredHook {
     }
 }
 
-/// Reads the hooks that are defined in keys from their local copies in the `state` directory.
-/// Returns only hooks whose prefix is still listed in the `hooks-from` file in `directory`.
+/// Reads this host's cached copies of hook definitions that are stored in cluster keys. The cache
+/// is in the directory `state`.
+///
+/// Skips a hook if the `hooks-from` file in `directory` no longer lists a prefix of the hook's key.
 pub(crate) fn read_key_hooks(
     directory: &Path,
     state: &Path,

@@ -87,7 +87,7 @@ pub(crate) enum TemplateText {
     Key(String),
 }
 
-/// A command that checks a new file before it replaces the old one.
+/// A command that validates a newly rendered file before the file is installed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Check {
     /// A program and its arguments.
@@ -150,7 +150,8 @@ pub(super) fn templates(node: &Node) -> Result<Vec<Template>, Expected> {
     templates.collect()
 }
 
-/// Normalizes each `source-key`, and checks that the hook watches it. `node` is the `templates` list, for error positions.
+/// Normalizes each template's `source-key` setting, and checks that the hook watches that key.
+/// `node` is the YAML `templates` list, which supplies the line numbers for errors.
 pub(super) fn resolve_keys(
     templates: &mut [Template],
     node: &Node,

@@ -12,7 +12,8 @@ use crate::client::{Client, HookKeysError};
 use crate::fleet::hook_keys::{HookKeys, HookPrefixes};
 use crate::util::backoff::Backoff;
 
-/// The retry delays after a failed read. Polling is needed because no event signals a new permission or cluster version.
+/// The retry delays after a failed read. A read can fail for a missing permission or a low cluster
+/// version. No watch event signals a change of either, so polling is needed.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
 /// A snapshot of the keys that hold hook definitions, with the ID of their cluster.

@@ -83,8 +83,8 @@ impl KeyHooks {
         }
     }
 
-    /// Reads the file that enables `hooks-from`, and watches the prefixes that it names. If the
-    /// file is invalid, keeps watching the previous prefixes.
+    /// Reads the local file that lists the key prefixes to load hooks from (`hooks-from`), and
+    /// watches those prefixes. If the file is invalid, keeps watching the previous prefixes.
     pub(super) fn read_opt_in(&mut self) {
         let opt_in = read_opt_in(&self.directory);
         self.opt_in_error = opt_in.as_ref().err().map(SourceError::to_string);
@@ -95,8 +95,9 @@ impl KeyHooks {
             self.follow(prefixes);
         }
 
-        // Repeat the selection even if the prefixes are unchanged. A local hook file, which
-        // overrides a hook from a key, may have been added or removed.
+        // Decide again which hooks to run, even if the prefixes are unchanged. A local hook file
+        // may have been added or removed, and it overrides a hook of the same name that is stored
+        // in a key.
         self.choose_hooks();
     }
 
@@ -127,7 +128,7 @@ impl KeyHooks {
         self.index = 0;
     }
 
-    /// Waits for newly fetched hook definitions or for the time `recheck_at`, and then selects the
+    /// Waits until hook definitions are fetched or a scheduled recheck is due, and then selects the
     /// hooks to run. Returns whether the result of [`Self::list`] may have changed.
     ///
     /// This method is cancel safe.
@@ -166,9 +167,9 @@ impl KeyHooks {
 
         let mut hooks = BTreeMap::new();
         for (name, stored) in &self.selection.hooks {
-            // Run these hooks only with an authenticated server, even if their definitions are
-            // already saved locally. An impostor could gain root by serving values that a hook
-            // renders into, for example, a systemd unit.
+            // Refuse to run hooks from keys unless the server is authenticated, even if their
+            // definitions are already saved locally. A fake server could gain root through the
+            // values that it serves, for example if a hook renders them into a systemd unit.
             let hook = if is_verified {
                 stored.parse()
             } else {

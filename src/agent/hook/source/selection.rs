@@ -1,5 +1,5 @@
-//! Chooses which hooks defined in keys a host runs, based on the current keys and on the hooks that
-//! the host loaded earlier. This module does no I/O.
+//! Selects the hooks that a host runs from the definitions that are stored in cluster keys. The
+//! selection also depends on which hooks the host loaded earlier. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,13 +14,14 @@ use crate::fleet::hook_keys::{HookKey, HookPrefixes, RejectedHook, Rejection, to
 pub(super) struct Selection {
     pub(super) hooks: StoredHooks,
     pub(super) rejected: Vec<RejectedHook>,
-    /// The hooks that are kept although their definitions are missing. This happens when the
-    /// cluster was replaced, and the new cluster has no definitions below their `hooks-from` prefix
-    /// yet.
+    /// The hooks that this host keeps although their definitions are missing from the cluster. This
+    /// happens when the cluster was replaced, and the hooks' `hooks-from` prefix has no definitions
+    /// in the new cluster yet.
     pub(super) held: BTreeSet<String>,
 }
 
-/// The kind of rejection of a hook key, and a message that explains it.
+/// The reason why this host rejects a hook definition that is stored in a key, as a category and a
+/// message.
 pub(super) type Objection = (Rejection, String);
 
 /// Chooses the hooks to run. `check` gets each valid hook with its name, and fails if this host cannot run it.

@@ -57,7 +57,8 @@ pub(crate) struct HookStatus {
     /// The keys that hold the hook's templates, formatted for display.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) source_keys: Vec<String>,
-    /// The inputs of the hook's templates, published in the host's report.
+    /// The settings that a client such as `etcdctl diff` needs to render the hook's templates. They
+    /// are published in the host's report.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) inputs: Option<TemplateInputs>,
     /// The Unix time, in seconds, at which the hook was started or reloaded. `None` in a status
@@ -74,7 +75,8 @@ pub(crate) struct HookStatus {
     /// The time at which the hook lost access to its keys.
     #[serde(skip)]
     pub(crate) cut_off_since: Option<u64>,
-    /// The warning that the hook's etcd user may read only some of the watched keys.
+    /// The warning to show if the hook's etcd user lacks read permission for some of the watched
+    /// keys.
     pub(crate) unreadable: Option<String>,
     /// The warning that the hook's keys do not exist, but similar keys do: in the other keyspace
     /// (v2 or v3), or with the leading slash added or removed.
@@ -85,7 +87,7 @@ pub(crate) struct HookStatus {
     /// The number of v3 keys that the hook skips because of their names, for example names that are
     /// not UTF-8.
     pub(crate) omitted_keys: usize,
-    /// The Unix time, in seconds, since which the hook has had a command running. `None` if no
+    /// The Unix time, in seconds, at which the hook became busy running commands. `None` if no
     /// command is running.
     pub(crate) running_since: Option<u64>,
     /// Whether the hook is waiting for a slow template to render. Cleared only when a rendering
@@ -94,8 +96,8 @@ pub(crate) struct HookStatus {
     pub(crate) awaits_rendering: bool,
     /// The failure of the last attempt; none if it succeeded.
     pub(crate) failing: Option<Failing>,
-    /// Set while the hook is paused, because the cluster was replaced by one that lacks the hook's
-    /// keys.
+    /// The details of why the hook has paused itself, if it has. A hook pauses if the cluster is
+    /// replaced by one that lacks the hook's keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) held: Option<Hold>,
     /// The failure that made the hook restore its last good files.
@@ -124,8 +126,10 @@ pub(crate) struct HookStatus {
     /// Whether this process holds the lock of the hook's state file, and so owns the status file.
     #[serde(skip)]
     pub(crate) has_lock: bool,
-    /// The hook's keys and progress, for the announcers that wait for it, as they do for a load
-    /// balancer's hook. Set for each state hook that has neither `rollout` nor `follower: false`.
+    /// The hook's watched keys, and how far it has applied them. Announcers use this to wait until
+    /// a hook, such as a load balancer's, has applied a change of their key.
+    ///
+    /// Set for each state hook that has neither `rollout` nor `follower: false`.
     /// [`HookStatus::to_follower`] fills in `is_failing`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
@@ -378,8 +382,8 @@ impl HookStatus {
 }
 
 impl Hold {
-    /// Explains that the hook is paused because a new cluster lacks its keys, and how the operator
-    /// can resume the hook.
+    /// Returns the status message for a hook that is paused because the cluster was replaced by one
+    /// without the hook's keys. The message says how to resume the hook.
     pub(super) fn describe(&self) -> String {
         let Self {
             cluster,

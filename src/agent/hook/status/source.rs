@@ -8,7 +8,8 @@ use crate::agent::hook::schema::opt_in::{is_below, read_opt_in};
 use crate::fleet::hook_keys::{HookSource, Rejection};
 use crate::fleet::report::Item;
 
-/// Returns a message for each problem of `hooks-from`: any general error, and each rejected hook definition.
+/// Lists the problems in loading hooks from keys (`hooks-from`): any general error, such as a
+/// failed read, and a message for each rejected hook definition.
 pub(crate) fn list_source_problems(source: &HookSource) -> Vec<String> {
     let rejections = source
         .rejected
@@ -18,8 +19,9 @@ pub(crate) fn list_source_problems(source: &HookSource) -> Vec<String> {
 }
 
 impl HookStatus {
-    /// Returns whether loading hooks from keys has failed. Only the special `hooks-from` status can
-    /// return true. A hook that is overridden by a local hook of the same name is not a failure.
+    /// Returns whether this status reports a failure to load hook definitions from keys. Always
+    /// false for an ordinary hook's status. It is not a failure if a local hook overrides a
+    /// definition of the same name.
     pub(crate) fn is_failing_source(&self) -> bool {
         self.hooks_from.as_ref().is_some_and(|source| {
             source.fault.is_some()
@@ -35,8 +37,11 @@ impl HookStatus {
         self.is_outdated && self.source_obstacle.is_some()
     }
 
-    /// Describes why this hook's new definition is unusable, if that has paused the hook. For the
-    /// special `hooks-from` status, describes any problems with loading definitions from keys.
+    /// Describes a problem with hook definitions that are stored in keys:
+    ///
+    /// - For a hook that is paused by an unusable new definition, says why the definition is
+    ///   unusable.
+    /// - For the special `hooks-from` status, lists the problems with loading definitions.
     pub(super) fn describe_source(&self) -> Option<String> {
         if self.is_suspended() {
             let obstacle = self.source_obstacle.as_ref()?;
@@ -70,10 +75,12 @@ impl HookStatus {
         }
     }
 
-    /// Builds the status item that tells how loading hooks from keys (`hooks-from`) is going.
+    /// Builds the host report's entry for `hooks-from`, the loader that reads hook definitions from
+    /// keys.
     ///
-    /// The item is normally derived from `source`. While loading is stopped, on hold or
-    /// disconnected, the item keeps the state in `plain`, and only attaches `source`.
+    /// The entry's state normally comes from `source`, the result of loading. If the loader is
+    /// stopped, paused or disconnected, returns the generic entry `plain` instead, with `source`
+    /// attached.
     pub(super) fn to_source_item(&self, mut source: HookSource, plain: Item) -> Item {
         let condition = self.condition();
         if condition == Condition::NotRunning {

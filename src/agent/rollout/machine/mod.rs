@@ -38,13 +38,15 @@ pub(crate) struct Options {
     pub(crate) recursive: bool,
 }
 
-/// The version of the keys that a host should apply, and the current state of its files.
+/// The version of the keys that a host should apply, and the current state of the hook's files on
+/// that host.
 #[derive(Clone, Debug)]
 pub(crate) struct Target {
     pub(crate) view: View,
     /// Whether the host's files match `view`, and no command is pending.
     pub(crate) is_current: bool,
-    /// Whether the host has neither files nor a live service, and so needs no turn.
+    /// Whether the hook's output files do not exist yet and its service is not running. A change
+    /// then disrupts nothing, so the host needs no turn.
     pub(crate) is_new: bool,
     /// Whether rollback is enabled, and the hook has known-good files to restore.
     pub(crate) can_roll_back: bool,
@@ -101,7 +103,7 @@ pub(crate) enum Action {
     Wait(Option<Instant>),
 }
 
-/// The result of [`Action::Apply`].
+/// The result of an attempt to apply a change on this host ([`Action::Apply`]).
 #[derive(Clone, Debug)]
 pub(crate) enum Outcome {
     Passed,
@@ -130,16 +132,17 @@ pub(crate) struct Machine {
     save_error: Option<String>,
     /// The progress to restore if the pending change is cancelled before it is applied.
     before: Option<Progress>,
-    /// A version of the keys whose success has yet to be reported to the cluster. The report
-    /// releases the turn, so it must be sent even if the keys have changed again.
+    /// A version of the keys that was applied successfully, but has not been reported to the
+    /// cluster yet. The report must be sent even if the keys have changed again, because it ends
+    /// this host's turn.
     passed: Option<View>,
     /// Whether the operator has asked to retry a failed change.
     is_retry_ordered: bool,
     /// The reason why the last change could not begin. It is cleared by the next request for a turn.
     inability: Option<String>,
     facts: HookFacts,
-    /// The revision of the latest request to reread the hook file and keys that this hook has
-    /// acknowledged to the cluster. `etcdctl rollout wait` makes such requests.
+    /// The number of the latest reread request that this hook has acknowledged to the cluster. With
+    /// such a request, `etcdctl rollout wait` asks hosts to reread their hook files and keys.
     confirmed: u64,
     news: Option<QueueStatus>,
     seen: u64,
@@ -269,7 +272,8 @@ impl Machine {
     /// Schedules a completed rollback to run again. Call this if another program has changed the
     /// restored files.
     ///
-    /// Does nothing if the hook sets `rollout`, because the host no longer has a turn.
+    /// Does nothing if the hook sets `rollout`. Such a hook needs a turn for this, and its turn has
+    /// already ended.
     pub(crate) fn repair_rollback(&mut self) {
         if let Progress::Undone {
             view,
@@ -284,10 +288,11 @@ impl Machine {
     }
 
     /// Schedules a rollback if a crash interrupted a change and the keys cannot be read now. The
-    /// change itself may have cut the host off from the cluster. It is retried later.
+    /// interrupted change may be what cut the host off from the cluster. The change is retried
+    /// later.
     ///
-    /// Does nothing if the hook sets `rollout`. Such a host must hold its turn to roll back, and an
-    /// operator may have revoked the turn meanwhile.
+    /// Does nothing if the hook sets `rollout`. A rollback then requires the host's turn, which an
+    /// operator may have revoked in the meantime.
     pub(crate) fn undo_interrupted(&mut self) {
         if matches!(&self.progress, Progress::Changing(attempt) if attempt.can_roll_back)
             && self.options.at_once.is_none()
@@ -404,11 +409,10 @@ impl Machine {
         self.decide(now, wake)
     }
 
-    /// Returns whether the hook has never succeeded on this host, and the cluster lets such hooks
-    /// retry.
+    /// Returns whether the hook has never succeeded on this host, and may retry its first change.
     ///
-    /// Retries need cluster version 5 or later. Only those clusters send `news`, so its presence
-    /// serves as the version check.
+    /// Retrying needs cluster version 5 or later. Older clusters send no queue status (`news`), so
+    /// checking for that status also checks the version.
     fn may_retry_first_apply(&self) -> bool {
         self.facts.has_never_passed && self.news.is_some()
     }
@@ -426,15 +430,16 @@ impl Machine {
         }
     }
 
-    /// Starts an attempt to apply `self.target`, the latest rendering of the keys.
+    /// Starts an attempt to apply `self.target`, the version of the keys from which files were last
+    /// rendered.
     fn begin(&mut self) {
         let Some(target) = &self.target else {
             return;
         };
 
-        // A hook's first run can be rolled back if its service was running beforehand. A failed
-        // attempt may have stopped that service, which clears `target.can_roll_back`. So allow a
-        // retry to roll back if the earlier attempt could.
+        // When retrying a hook's first run, allow a rollback if the earlier attempt allowed one.
+        // `target.can_roll_back` is not enough: on a first run it requires a running service, and
+        // the failed attempt may have stopped the service.
         let was_live = self.may_retry_first_apply()
             && self
                 .progress
@@ -550,9 +555,9 @@ impl Machine {
             let reason = reason.clone();
             self.undo(view, Phase::RolledBack, reason);
 
-            // Keep the backoff if the hook has never succeeded on this host. Such a failure does
-            // not always halt the rollout, so without a backoff the hook would retry in a tight
-            // loop.
+            // If the hook has never succeeded on this host, keep the backoff, so that the hook does
+            // not retry in a tight loop. A halt cannot be relied on to stop the retries, because a
+            // new hook's failure does not always halt the rollout.
             self.applying = if self.may_retry_first_apply() {
                 Timer {
                     at: Some(now + self.retry_delay()),

@@ -23,8 +23,9 @@ impl Machine {
     pub(crate) fn describe(&mut self, facts: HookFacts, now: Instant) {
         if (facts.confirmed, &facts.file) != (self.facts.confirmed, &self.facts.file) {
             self.repeat(now);
-            // Cancel the retry delay, so that the next request sends the new `facts` soon. Keep the
-            // delay after a failed change, because the failure report already includes `facts`.
+            // Cancel the delay before the next attempt to apply the keys, so that the cluster soon
+            // gets a request with the new `facts`. Keep the delay after a failed change, because
+            // the failure report already carries `facts`.
             if self.progress.unfinished().is_none() {
                 self.applying.at = None;
             }
@@ -151,7 +152,8 @@ impl Machine {
         };
 
         let repeat_at = match (&self.reported, &step) {
-            // Ignore the index, so that rewriting a key with the same value does not trigger a report and a log entry.
+            // Compare the digests but not the store index. Rewriting a key with the same value then
+            // causes no new report, and so no Raft log entry.
             (Some((RolloutStep::Applied { view: old }, at)), RolloutStep::Applied { view }) => {
                 let is_unchanged = old.state == view.state && old.content == view.content;
                 if is_unchanged { Some(*at) } else { None }
@@ -166,8 +168,8 @@ impl Machine {
 
     pub(super) fn ask(&self, target: &Target, now: Instant) -> RolloutStep {
         let unfinished = self.progress.unfinished();
-        // Request a new turn to retry a hook that has never succeeded. That hook released its turn
-        // when it failed, so there is no `Unfinished` turn to resume.
+        // If a hook that has never succeeded is retrying, ask for a new turn instead of reporting
+        // `Unfinished`. The hook released its turn when it failed, so it has no turn to resume.
         let is_between_tries =
             self.may_retry_first_apply() && matches!(self.progress, Progress::Failed { .. });
         let has_no_way_back = is_between_tries && self.rolling_back.failures > 0;
@@ -217,8 +219,9 @@ impl Machine {
         let is_applied = matches!(step, RolloutStep::Applied { .. });
         let is_about = |view: &View| step.view().is_some_and(|step_view| step_view.is_like(view));
 
-        // Confirm a `rollout wait` request to reread the keys only in a message about the current
-        // keys. A message about an older version would not show that this host is up to date.
+        // `rollout wait` asks hosts to reread their keys, and to confirm that they are up to date.
+        // Send a new confirmation only if `step` refers to the current keys. A step about an older
+        // version would not show that this host is up to date.
         let is_about_target = self
             .target
             .as_ref()
@@ -254,8 +257,9 @@ impl Machine {
         if is_ask {
             self.inability = None;
         }
-        // Report `Applied` again after a request for a turn. Even if the request appeared to fail,
-        // it may have overwritten this host's `Applied` status in the cluster.
+        // After asking for a turn, forget that `Applied` was reported, so that it can be sent
+        // again. The request for the turn may have overwritten that status in the cluster, even if
+        // the request appeared to fail.
         if is_ask && matches!(self.reported, Some((RolloutStep::Applied { .. }, _))) {
             self.reported = None;
         }
@@ -282,9 +286,9 @@ impl Machine {
         }
 
         match verdict {
-            // The request was based on a stale revision, which is normal when the hook has just
-            // started or has just begun to wait for a turn. Retry twice without delay before
-            // pausing.
+            // The request was based on an outdated revision of the rollout and drain records. This
+            // is normal when the hook has just started, or has just begun to wait for a turn. Retry
+            // twice without delay, and then pause between retries.
             Verdict::Outdated => {
                 self.sending.failures = self.sending.failures.saturating_add(1);
                 self.sending.at = (self.sending.failures > 2).then(|| now + PAUSE);
@@ -336,9 +340,9 @@ impl Machine {
         });
         let since = same.map_or(now, |(_, since)| since);
 
-        // Decide whether a watch event will signal the end of the wait, or polling is needed. For
-        // example, if another machine holds the turn under this host's name, that turn can time out
-        // without an event.
+        // Decide whether this host will be notified when its wait for a turn ends, or must poll.
+        // For example, it must poll if another machine holds the turn under the same host name,
+        // because that turn can time out without a notification.
         let is_watched = !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
             && self.news.as_ref().is_some_and(|news| {
                 news.is_drained || !matches!(news.place, QueuePlace::Absent | QueuePlace::Ready)

@@ -7,8 +7,8 @@ use crate::fleet::rollout::RolloutStep;
 use crate::fleet::rollout::progress::HookFailure;
 
 impl Machine {
-    /// Returns whether the host's files match the desired version of the keys, and no change is in
-    /// progress or has failed without being rolled back.
+    /// Returns whether the host's files match the desired version of the keys. Always false during
+    /// a change, and after a failed change that has not been rolled back.
     pub(crate) fn is_current(&self) -> bool {
         let has_files = self.target.as_ref().is_some_and(|target| target.is_current);
         has_files && self.progress.unfinished().is_none()

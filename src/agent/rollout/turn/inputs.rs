@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-/// The settings of one change or rollback.
+/// The settings for one turn, in which this host applies a change or rolls it back.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TurnPlan {
     pub(crate) is_rollback: bool,
@@ -41,7 +41,7 @@ pub(crate) struct AffectedService {
 /// The state of the host at one moment.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observation {
-    /// Whether the host's daemon does not respond, so that nothing is known about the services.
+    /// Whether the host's daemon is unresponsive. If so, the state of the services is unknown.
     pub(crate) is_daemon_down: bool,
     pub(crate) is_cluster_down: bool,
     /// Whether a key change has altered the rendered files since the turn began.
@@ -58,13 +58,13 @@ pub(crate) struct ServiceStatus {
     /// health check.
     pub(crate) is_settling: bool,
     /// A hook, such as a load balancer's, that watches the service's key and has not yet applied
-    /// its last write or removal.
+    /// the key's last write or removal.
     pub(crate) follower: Option<AwaitedFollower>,
     /// An id that differs for each start of the announcer. `None` if the announcer is older than
     /// 0.4.0.
     pub(crate) run: Option<String>,
-    /// The kind of request that stopped the announcer, or `None` unless systemd confirms that the
-    /// stop was requested.
+    /// The kind of request that stopped the announcer. Set only if systemd confirms that the stop
+    /// was requested.
     pub(crate) stop: Option<StopRequest>,
     pub(crate) unit: UnitProgress,
     pub(crate) is_taken_over: bool,

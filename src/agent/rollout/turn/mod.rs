@@ -35,22 +35,26 @@ const WITHHELD_PAUSE: Duration = Duration::from_millis(200);
 /// for its services to be withdrawn.
 const TERMS_LIFETIME: Duration = Duration::from_secs(5);
 
-/// The time that a connected announcer gets to remove its key.
+/// The maximum time that a turn waits for a connected announcer to remove its service's key.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The time that announcers, and the hooks that watch their keys, get to catch up after an outage
-/// of the cluster or the local daemon.
+/// The time for which a turn's timeout stays paused after an outage of the cluster or the local
+/// daemon. It lets announcers, and the hooks that watch their keys, catch up.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The maximum time for which the timeout of the command or `verify` is paused, or a rollback is
-/// delayed. Both happen during an outage, or while waiting for a hook such as a load balancer's.
+/// The limit on two delays caused by an outage, or by waiting for another hook such as a load
+/// balancer's:
 ///
-/// The wait needs a limit, because the change itself may have disconnected the host. Only a
-/// rollback would end that outage.
+/// - How long the timeout of the command or `verify` is paused.
+/// - How long a rollback is delayed.
+///
+/// A limit is needed because the change itself may have disconnected the host. Only a rollback
+/// would end that outage.
 const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// The time that an announcer normally takes to notice a started service. If a service that the
-/// turn withdrew is still not announced after this delay, the [`TurnPlan::hold`] timer pauses.
+/// The time that an announcer normally takes to notice a started service. If a withdrawn service is
+/// still not announced after this delay, the `healthy-for` countdown pauses, because some faults
+/// only show once the service gets traffic.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// The maximum wait for a service to be announced again when a newer change is pending. It counts
@@ -60,8 +64,9 @@ const RETURN_GRACE: Duration = Duration::from_secs(8);
 /// The maximum wait for the services to be announced again after a rollback that has passed `verify`.
 const ROLLBACK_RETURN_MAX: Duration = Duration::from_secs(30);
 
-/// The next action that the caller must perform for a turn. `Wait` and `Terminate` may repeat. Any
-/// other action is returned only once per occasion, so the caller must not skip it.
+/// The next action that the caller must perform for a rollout turn. `Wait` and `Terminate` may be
+/// returned repeatedly. The caller must not skip any other action, because the turn assumes that it
+/// was carried out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TurnAction {
     Wait,
@@ -115,12 +120,13 @@ pub(crate) enum TurnPhase {
     Returning,
 }
 
-/// The state of the current phase's task: the command, a run of `verify`, or a confirmation request.
+/// The state of the work in a turn's current phase: running the command, running `verify`, or
+/// asking the cluster whether this host still holds its turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Task {
     /// The task may start at this time.
     Due(Instant),
-    /// The task is running. Holds the value of [`PhaseClock::spent`] at its start.
+    /// The task is running. Holds the value that `PhaseClock::spent` had when the task started.
     Running(Duration),
     Succeeded,
     Failed,
@@ -329,9 +335,12 @@ impl Turn {
     }
 
     fn is_clock_paused(&self) -> bool {
-        // The timeout pauses during an outage, or while waiting for another hook. Limit that pause
-        // to `EXTENSION_MAX`, because the change itself may have caused the outage. There is no
-        // limit while the turn is withdrawing services, or announcing the withdrawn services again.
+        // Pause the timeout during an outage, or while waiting for a hook such as a load
+        // balancer's. Limit the pause to `EXTENSION_MAX`, because the change itself may have caused
+        // the outage.
+        //
+        // The limit does not apply while the turn is withdrawing services, or announcing the
+        // withdrawn services again.
         let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
             || self.phase == TurnPhase::Returning && !self.plan.withholds;
         if is_extension && self.clock.waited >= EXTENSION_MAX {
@@ -464,7 +473,7 @@ impl Turn {
         }
 
         // End the turn if a newer change has arrived, but first give `verify` a short time to pass.
-        // Otherwise no turn could succeed while the keys keep changing.
+        // Without that grace period, no turn could succeed while the keys keep changing.
         if observed.has_newer_files && self.clock.spent + self.clock.waited >= REPEAT_PAUSE {
             return TurnAction::End(TurnEnd::Superseded);
         }
@@ -585,11 +594,11 @@ impl Turn {
         }
     }
 
-    /// Returns whether `verify` alone decides if the turn succeeds, even if a service is not
+    /// Returns whether passing `verify` is enough for the turn to succeed, even if a service is not
     /// announced again.
     ///
-    /// This is true for a rollback that has a `verify`. Failing it would only repeat the rollback,
-    /// which would not bring the service back.
+    /// This is true for a rollback of a hook that has `verify`. Treating that rollback as failed
+    /// would just run it again, which would not bring the service back.
     fn is_judged_by_verify(&self) -> bool {
         self.plan.is_rollback && self.plan.has_verify
     }

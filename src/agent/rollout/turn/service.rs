@@ -11,8 +11,8 @@ use crate::fleet::rollout::coordinator::rules::Rule;
 /// The time after which a stopped announcer is no longer expected to restart. It exceeds the unit's `RestartSec`.
 const RESTART_GRACE: Duration = Duration::from_secs(7);
 
-/// The time after the hook's command within which an announcer's exit is attributed to a signal
-/// from that command.
+/// The time for a signal from the hook's command to take effect. If an announcer exits this soon
+/// after the command, and systemd gives no cause, the stop counts as deliberate.
 const SIGNAL_DELAY: Duration = Duration::from_millis(500);
 
 /// The time to wait for another host to take over when the only instance of a service has died.
@@ -64,7 +64,8 @@ impl TrackedService {
         }
     }
 
-    /// Records the latest status. `elapsed` is the time since the previous update, excluding time when timeouts were paused.
+    /// Records the service's latest status. `elapsed` is the time since the previous update, not
+    /// counting periods in which the turn's timeouts were paused.
     pub(super) fn update(&mut self, status: ServiceStatus, phase: TurnPhase, elapsed: Duration) {
         let previous = std::mem::replace(&mut self.status, status);
         self.runs.extend(previous.run.clone());
@@ -105,17 +106,17 @@ impl TrackedService {
         let is_stop_requested = self.status.stop == Some(StopRequest::Stop);
 
         match self.status.unit {
-            // The unit has started and exited. Count that as a crash, unless an announcer that was
-            // started during this turn reports a requested stop. An older announcer's report would
-            // refer to a stop before the unit started.
+            // The unit has started and exited. Count that as a crash, unless the announcer reports
+            // a requested stop. Trust that report only from an announcer that started during this
+            // turn, because the previous announcer would be describing an earlier stop.
             UnitProgress::Died => !(is_stop_requested && self.has_started),
             // Ignore a failure during a requested stop, because a process may exit with an error when told to stop.
             UnitProgress::Failed => {
                 self.status.announcement == Announcement::NotRunning && !is_stop_requested
             }
-            // A restart was requested but the unit is stopped, so it must have started and exited.
-            // Count it as dead. It is not reported as `Died`, because systemd forgets a unit's
-            // start time after a clean exit.
+            // Count the service as dead if its unit is stopped after a requested restart, because
+            // the unit must have started and exited. The state is `Stopped` rather than `Died`,
+            // because systemd forgets a unit's start time after a clean exit.
             UnitProgress::Stopped if self.status.stop == Some(StopRequest::Restart) => true,
             UnitProgress::Starting | UnitProgress::Running => false,
             // The unit's state is inconclusive, so infer a crash from an unrequested exit of the

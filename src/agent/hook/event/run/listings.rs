@@ -30,8 +30,8 @@ impl Run {
         }
 
         let read = async || catch_up::list(&self.client, &self.plan.subject, &self.ledger).await;
-        // Retry until the keys can be read if this is a hook. `exec-watch`, whose plan has no name,
-        // returns the error instead.
+        // Read the keys. A hook retries until the read succeeds. `exec-watch`, whose plan has no
+        // name, returns the first error instead.
         let mut listing = match self.plan.name {
             Some(_) => retry(&self.client, &self.plan, &self.notify, self.print, read).await,
             None => read().await?,
@@ -146,10 +146,10 @@ impl Run {
             .collect();
     }
 
-    /// Queues the changes recovered after a gap in the event history.
+    /// Queues the changes that the watch missed because they had already left the event history.
     ///
-    /// `read` is `None` if another compaction happened during the recovery. In that case, restarts
-    /// the watch to learn the oldest revision that is still available.
+    /// `read` is `None` if another compaction happened while those changes were being recovered.
+    /// The watch is then restarted, to learn the oldest revision that is still available.
     pub(super) fn handle_gap(&mut self, read: Option<CatchUp>) {
         let Some(CatchUp {
             mut listing,
@@ -163,9 +163,9 @@ impl Run {
         self.omit_nul(&mut listing);
         self.note_store(&listing);
         if self.plan.subject.api == Api::V3 && !exempts_ahead {
-            // Forget the changes that were handled ahead of earlier ones, so that the command runs
-            // for them again. The listing may predate those changes, so handling it could otherwise
-            // leave the command with stale values.
+            // Forget which changes were handled out of order, so that the command runs for them
+            // again. The listing may hold older values for the same keys, and those must not be the
+            // last values that the command sees.
             self.ledger.forget_ahead();
         }
 

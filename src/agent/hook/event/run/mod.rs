@@ -151,7 +151,7 @@ pub(crate) async fn run(
     let mut stage = run.stage.clone();
     tokio::select! {
         started = run.start(ledger) => started.map_err(RunError::Cluster)?,
-        // No command was started, so there is nothing to save.
+        // Exit without saving the state, because the shutdown came before any command was started.
         _ = stage.wait_for(|stage| *stage >= Stage::Stopping) => return Ok(0),
     }
 
@@ -245,7 +245,8 @@ impl Run {
         }
     }
 
-    /// Moves changes from the backlog into the queue, and starts every command that is due.
+    /// Queues as many received changes as the queue has room for, and starts every command that is
+    /// due.
     fn start_due(&mut self) {
         if self.exit_code.is_some() {
             return;

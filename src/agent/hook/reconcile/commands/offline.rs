@@ -14,7 +14,7 @@ use crate::agent::hook::v3::Warnings;
 use crate::client::Node;
 use crate::util::user_file;
 
-/// The host name and address that templates see when they are rendered offline.
+/// The host name and address that templates see when they are rendered without a cluster.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OfflineHost {
     pub(crate) name: Option<String>,
@@ -132,7 +132,7 @@ fn list_v2(subject: &Subject, keys: &[(&str, &[u8])]) -> Tree {
     Tree::new(&subject.key, 0, exists.then_some(listing))
 }
 
-/// Returns a v2 file node, or a directory node if `value` is `None`.
+/// Builds a v2 node that holds `value`, or a directory if `value` is `None`.
 fn to_node(key: &str, value: Option<&[u8]>) -> Node {
     Node {
         key: key.to_owned(),

@@ -2,9 +2,10 @@
 //! them starts.
 //!
 //! Only the process that has locked the hook's state file may write the files. If
-//! `etcd-hooks.service` holds that lock, `hook write` waits for it to write them. It does not wait
-//! for the hook's command, which could deadlock: the command may be restarting the unit that called
-//! `hook write`.
+//! `etcd-hooks.service` holds that lock, `hook write` waits until the files have been written.
+//!
+//! `hook write` does not wait for the hook's command. That could deadlock, because the command may
+//! be restarting the unit that called `hook write`.
 
 use std::fmt::Display;
 use std::fs::{self, File, TryLockError};
@@ -41,7 +42,8 @@ use crate::fleet::rollout::{Gap, ListedRollout, Phase, View};
 /// The pause between two attempts to write the files.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The polling interval while another process holds the lock that [`lock_gate`] takes.
+/// The polling interval while `etcdctl hook write` or a starting hook holds the lock that
+/// [`lock_gate`] takes.
 const GATE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The reason why a hook's files were not written.
@@ -98,8 +100,9 @@ pub(crate) async fn write_once(
             done => return done,
         };
 
-        // Also accept the files of the hook's previous definition. An edited definition may have
-        // different output paths, and the service uses the old files until the host gets its turn.
+        // The files cannot be written now, so succeed if usable files already exist. The files of
+        // the hook's previous definition count too: an edit may have changed the output paths, and
+        // the service uses the old files until the host gets its turn.
         if has_usable_files(&plan) || plan.previous.as_deref().is_some_and(has_usable_files) {
             print(
                 Some(&plan.name),
@@ -171,8 +174,9 @@ async fn try_write(
         recovery: TrialRecovery::default(),
     };
 
-    // Only the long-running hook service can take rollout turns and roll back. If the hook needs
-    // either and has run before, only restore its missing files here.
+    // If the hook uses `rollout` or rollback and has run before, just restore any missing files.
+    // Leave new changes to `etcd-hooks.service`, because this one-shot command can neither take a
+    // turn nor roll back.
     let needs_service = plan.at_once.is_some() || plan.rolls_back;
     if needs_service && !is_first_run(&attempt) {
         return restore_lost_files(&mut attempt).await;
@@ -275,8 +279,8 @@ async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
 /// Checks that a new host may write the files in `prepared` without waiting for a rollout turn.
 /// Fails if, for example, the rollout is halted or paused.
 async fn check_rollout(attempt: &Attempt, prepared: &Prepared) -> Result<(), OnceError> {
-    // Refuse if the user may read only some of the hook's keys. The cluster does not list the
-    // rollout for that user, so its state cannot be checked.
+    // Refuse if the user lacks permission to read some of the hook's keys. The cluster hides the
+    // rollout from that user, so the rollout's state cannot be checked.
     if prepared.is_partial || matches!(prepared.gap, Some(Gap::Below | Gap::Stale)) {
         return Err(OnceError::blocked(
             "the user may read only a part of the keys, so the state of the rollout is unknown; start etcd-hooks.service",
@@ -323,7 +327,8 @@ fn find_obstacle(rollout: &ListedRollout, state: &str) -> Option<&'static str> {
     }
 }
 
-/// Checks and replaces the files. If any file changes, marks the hook's command as pending.
+/// Validates the newly rendered files with the hook's checks, and installs them. If any file
+/// changes, marks the hook's command as pending, without running it.
 async fn install(attempt: &mut Attempt, prepared: Prepared) -> Result<(), OnceError> {
     for warning in &prepared.warnings {
         attempt.log(&format!("warning: {warning}"));
@@ -351,8 +356,8 @@ fn has_usable_files(plan: &StatePlan) -> bool {
     let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
 
     // After a failed change, accept the last good files even if some output files are missing. A
-    // rollback deletes the files that the change added, and must then be able to restart the
-    // service.
+    // rollback deletes the files that the change added, and then restarts the service. That restart
+    // may call `hook write`, which must not wait for the deleted files.
     let has_failed =
         record.has_rolled_back() || matches!(record.progress, Some(Progress::Failed { .. }));
     if plan.rolls_back && has_failed && has_good_files(plan, &record) {
@@ -367,9 +372,9 @@ fn has_usable_files(plan: &StatePlan) -> bool {
         .filter(|dest| record.files.contains_key(*dest))
         .collect();
     if written.is_empty() {
-        // The state file lists no output files yet. Infer that they are in place from two signs:
-        // `is_command_pending` is set, which happens just before the temporary files are renamed,
-        // and no temporary file is left.
+        // The state file lists no output files yet, so infer whether they were written. The hook
+        // sets `is_command_pending` just before it renames its temporary files into place. If that
+        // flag is set and no temporary file is left, the renames are complete.
         let is_replaced = |dest: &PathBuf| dest.exists() && !to_temporary(dest, NEW).exists();
         record.is_command_pending && dests.all(is_replaced)
     } else {
@@ -384,8 +389,8 @@ fn has_good_files(plan: &StatePlan, record: &RenderRecord) -> bool {
     }
 }
 
-/// Returns the message for files that `etcdctl hook write` leaves to the running hook service.
-/// Appends the hook's status detail, such as why it is waiting.
+/// Returns the message that `etcdctl hook write` shows if it cannot write the files because the
+/// hook service is running. Appends the hook's status detail, such as why it is waiting.
 fn describe_service(plan: &StatePlan) -> String {
     let status = status::read(&plan.state.with_extension("status"));
     let mut status = status.unwrap_or_default();

@@ -1,9 +1,11 @@
-//! Checks a proposed key change against the hooks that hosts report to the cluster, without access
-//! to the hook files.
+//! Checks whether a proposed key change would break a hook. The hook files are not available here,
+//! so the check uses what hosts report about their hooks.
 //!
-//! Type errors appear only with actual values, so the check renders the templates that are stored
-//! in keys. An error blocks the change only if the check had all the keys and variables that the
-//! real host has. The code calls such a rendering *exact*.
+//! Templates that are stored in keys are rendered with the new values, because type errors appear
+//! only with actual values.
+//!
+//! An error blocks the change only if the rendering is *exact*: it had all the keys and variables
+//! that the real host has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -94,11 +96,11 @@ impl<'a> Review<'a> {
             .any(|(key, _)| subjects.iter().any(|subject| subject.has_key(key)))
     }
 
-    /// Checks the proposed change against a hook's `vars`, and against those of its templates that
-    /// are stored in keys.
+    /// Checks that a hook's `vars` and templates are still valid after the proposed change. Covers
+    /// only templates that are stored in keys.
     ///
-    /// `is_guessed` means that only the hook's template keys are known, and that its other
-    /// settings, such as `syntax`, are assumed.
+    /// `is_guessed` means that only the hook's template keys are known. Its other settings, such as
+    /// `syntax`, are then guesses.
     pub(crate) async fn check(&mut self, hook: &RenderingHook, is_guessed: bool) {
         let Some(first_host) = hook.hosts.first() else {
             return;
@@ -129,8 +131,9 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Validates the changed `vars` keys, including keys for hosts that have not joined yet.
-    /// Returns whether the hook can use the new values.
+    /// Validates the changed keys that match the hook's `vars` setting. A `${host}` pattern also
+    /// matches keys for hosts that have not joined yet. Returns whether the hook can use the new
+    /// values.
     fn check_changed_vars(&mut self, hook: &RenderingHook, user: &str) -> bool {
         let inputs = &hook.inputs;
         let origin = format!("variables of {user}");
@@ -167,8 +170,8 @@ impl<'a> Review<'a> {
         is_valid
     }
 
-    /// Checks that a template stored in a key still compiles, if the proposed change modifies it.
-    /// Returns whether the template can be rendered.
+    /// Checks that a template stored in a key still compiles after the proposed change. Returns
+    /// whether the template can be rendered. An unchanged template is assumed to be valid.
     fn check_changed_template(
         &mut self,
         template: &StoredTemplate,
@@ -236,8 +239,8 @@ impl<'a> Review<'a> {
         keys
     }
 
-    /// Test-renders a template for the hook's hosts, skipping hosts that would get identical
-    /// output. Stops at the first failure.
+    /// Test-renders a template for the hook's hosts. If several hosts would get identical output,
+    /// renders it for only one of them. Stops at the first failure.
     fn render(
         &mut self,
         hook: &RenderingHook,

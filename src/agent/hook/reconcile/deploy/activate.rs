@@ -30,7 +30,8 @@ use crate::fleet::rollout::{Group, Request, Response, TurnTerms};
 /// The timeout for a single run of `verify` that probes whether the service is up.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The retry interval for acquiring the host-wide lock on rollout commands.
+/// The retry interval for taking the host-wide lock that keeps the commands of different rollouts
+/// from overlapping.
 const LOCK_EVERY: Duration = Duration::from_millis(50);
 
 /// The time for which a turn must be delayed before the reason is logged. Shorter delays are
@@ -54,13 +55,13 @@ pub(crate) struct TrialTerms {
     pub(crate) granted: TurnTerms,
     /// The digest of the key values that last succeeded on all hosts of the rollout.
     pub(crate) proven: Option<String>,
-    /// Whether this rollback undoes a failed change. If so, it restores the files that last
-    /// succeeded on all hosts where possible, instead of those that last succeeded on this host.
+    /// Whether this rollback undoes a failed change. If so, it prefers the last files that
+    /// succeeded on all hosts to the last files that succeeded on this host.
     pub(crate) undoes_change: bool,
     /// Whether a rollback skips `verify`, because `verify` is known to fail even with the last good
     /// files.
     pub(crate) skips_verify: bool,
-    /// The rollout's identifier, and the request to send to confirm that this host still holds its
+    /// The rollout's identifier, and a request with which this host checks that it still holds its
     /// turn.
     pub(crate) confirmation: Option<(Group, Request)>,
 }
@@ -74,8 +75,9 @@ pub(crate) struct Activation {
     process: TurnProcess,
     /// The host-wide lock that serializes the commands of different rollouts.
     lock: Option<Lock>,
-    /// The lock that keeps other hooks of the same service from installing files for their `check`.
-    /// It is held until this hook's command ends, so that the command cannot load unchecked files.
+    /// The lock that keeps this hook's command from loading unchecked files. Other hooks of the
+    /// same service need this lock to install files for their `check`. It is held until the command
+    /// ends.
     pub(crate) service_lock: Option<Lock>,
     /// The outcome and output of the last failed command or `verify`. A success clears it.
     failure: Option<(Outcome, String)>,
@@ -86,7 +88,7 @@ pub(crate) struct Activation {
 }
 
 impl Activation {
-    /// Returns whether the command has succeeded.
+    /// Returns whether the hook's command has already succeeded in this turn.
     pub(crate) fn is_after_command(&self) -> bool {
         matches!(
             self.turn.phase(),
@@ -114,9 +116,9 @@ impl Activation {
             return;
         }
 
-        // Ignore newly rendered files that match those on disk. They match when the keys are
-        // reverted during a rollback, and treating them as newer would abort the rollback's
-        // `verify`.
+        // Do not count rendered files as newer if they match the files on disk. That happens when
+        // the keys are reverted during a rollback. Counting the files as newer would abort the
+        // rollback's `verify`.
         let needs_no_write =
             |file: &Rendered| file.is_in_place() || is_left_alone(plan, record, file);
         let differ = |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(needs_no_write);
@@ -133,7 +135,10 @@ impl Activation {
 
 impl Attempt {
     /// Begins a turn by withdrawing the services' announcements, and returns once the files may be
-    /// replaced. With `is_resumed`, the turn skips both the withdrawal and the command.
+    /// replaced.
+    ///
+    /// With `is_resumed`, the turn skips both the withdrawal and the hook's command. Set it if the
+    /// command has already succeeded with these files, or if only `verify` needs to run.
     pub(crate) async fn withdraw(
         &mut self,
         terms: &TrialTerms,
@@ -185,7 +190,7 @@ impl Attempt {
     }
 
     /// Runs `verify` once, and returns whether it passes. Returns `None` if the hook has no
-    /// `verify`, or if the command times out or is stopped.
+    /// `verify`, or if `verify` times out or is stopped.
     pub(crate) async fn probe_service(&self) -> Option<bool> {
         // If the hook's definition has changed but the old files are still in place, run the old
         // definition's `verify`. The new `verify` may not work with those files.
@@ -210,9 +215,9 @@ impl Attempt {
         let announced = list_announced(&self.client).await;
         let services = &self.record.services;
 
-        // Require only one announced service, because the missing services may belong to other
-        // hooks. Requiring all of them would cause another restart, which could take down the last
-        // healthy instance of the announced service.
+        // Count the host as recovered if any one service is announced, because the missing services
+        // may belong to other hooks. Requiring all services would make this hook restart a working
+        // instance, which may be the last healthy instance of its service.
         services.is_empty() || services.iter().any(|service| announced.contains(service))
     }
 
@@ -246,9 +251,10 @@ impl Attempt {
     ) -> Result<(), ApplyError> {
         if !turn.is_withholding() {
             if !self.record.services.is_empty() {
-                // Write an empty lease file to tell announcers that a turn is running. An announcer
-                // that stops during a turn waits longer for an unreachable cluster. Nothing else
-                // depends on the file, so ignore an error.
+                // Tell the announcers that a turn is running, by writing a lease file that
+                // withdraws no service. Ignore an error, because the file has only one effect: an
+                // announcer that is stopped during the turn waits longer for an unreachable
+                // cluster.
                 let _ = self.withhold(Selection::default());
             }
             return Ok(());
@@ -259,7 +265,8 @@ impl Attempt {
         if !keys.is_empty() {
             self.log(&format!("withdrawing {}", keys.join(", ")));
             // Save the list of services before withdrawing them, because a restarted hook cannot
-            // discover withdrawn services. Ignore an error here, because a later save reports it.
+            // discover withdrawn services. Ignore a failed save, because a later save reports the
+            // error if it persists.
             let _ = self.save().await;
         }
 

@@ -58,20 +58,22 @@ pub(crate) struct TrialRecovery {
     /// The last successfully applied files, if they have yet to be saved to disk for a future
     /// rollback.
     pub(crate) unsaved: Option<FileSet>,
-    /// The files rendered from the last keys that succeeded on all hosts. Set only during a
-    /// rollback to those files, rather than to the files that last succeeded on this host.
+    /// The files rendered from the last version of the keys that succeeded on all hosts. Set only
+    /// while a rollback restores these files. If `None`, a rollback restores the files that last
+    /// succeeded on this host.
     pub(crate) proven: Option<FileSet>,
     /// Open handles to the replaced files. They keep the files' disk blocks allocated, which
     /// reserves space for a rollback.
     pub(crate) replaced: Vec<File>,
-    /// Whether the last rollback failed after its command had succeeded. If so, a retry first
-    /// checks whether the service was just slow to start.
+    /// Whether the hook's command succeeded during the last rollback, but a later step, such as
+    /// `verify`, failed. If so, the next rollback attempt first checks whether the service was just
+    /// slow to start.
     pub(crate) has_run_rollback: bool,
     pub(crate) withheld: Withheld,
 }
 
-/// The services that the hook is keeping unannounced, and the lease file through which it pauses
-/// their announcers.
+/// The services that the hook is keeping unannounced. `lease` maintains the file that tells their
+/// announcers to pause.
 #[derive(Default)]
 pub(crate) struct Withheld {
     pub(crate) lease: Option<Withholding>,
@@ -143,7 +145,7 @@ pub(crate) enum ApplyError {
     /// The hook's command failed. Holds the command's name and how it ended.
     #[error("{0} {1}")]
     Command(String, Outcome),
-    /// `verify` did not pass within this timeout. Contains its last outcome.
+    /// `verify` did not pass in time. Holds the timeout, and how the last run of `verify` ended.
     #[error("verify did not pass within {seconds} s: it {1}", seconds = .0.as_secs_f64())]
     Verify(Duration, Outcome),
     /// `verify` passed at first, but failed after this many seconds.
@@ -338,7 +340,8 @@ impl Attempt {
 
         let before = self.record.clone();
         let new = self.begin_replacing(change).await;
-        // Revert `self.record` after an error, because no file has been committed and no rollback is needed.
+        // On an error, restore `self.record`, the hook's recorded state. No output file has been
+        // permanently replaced yet, so the record must not call for a rollback.
         let new = new.inspect_err(|_| self.record = before)?;
 
         match change.installed.take() {
@@ -437,8 +440,9 @@ impl Attempt {
     /// last succeeded, because a new backup would overwrite the last working version.
     fn select_backups(&mut self, new: &mut [NewFile]) {
         if self.record.is_command_pending && self.record.working.is_empty() {
-            // Rebuild `record.working` if an older release wrote the state file without it. Those
-            // releases kept the digests from before the pending change in `record.files`.
+            // A state file from an older release lacks `record.working`, the files' digests from
+            // before the pending change. Copy them from `record.files`, where older releases kept
+            // them.
             for FilePlan { dest, .. } in &self.plan.files {
                 let before = self.record.files.get(dest).cloned();
                 let before = before.unwrap_or_else(|| String::from("unknown"));
@@ -456,9 +460,11 @@ impl Attempt {
         }
     }
 
-    /// Refuses to overwrite a non-empty file that the hook did not write, if the hook's keys may
-    /// exist in the other keyspace. This protects existing files from a hook that finds no keys
-    /// because it uses the wrong API (v2 or v3).
+    /// Protects existing files from a hook that finds no keys because it uses the wrong API (v2 or
+    /// v3). Fails if both of these conditions hold:
+    ///
+    /// - The hook would overwrite a non-empty file that it did not write.
+    /// - The hook's keys may exist in the other keyspace.
     async fn refuse_unmanaged_overwrite(&self, changed: &[&Path]) -> Result<(), ApplyError> {
         let is_foreign = |dest: &&&Path| {
             !self.record.files.contains_key(**dest)
@@ -540,8 +546,8 @@ fn write_new(
     restore_old_files(plan)?;
     plan.create_directories()?;
 
-    // If there are checks, sync and close the new files at once. A check may execute its file,
-    // which fails while the file is open for writing.
+    // If any template has a `check` command, sync and close the new files without delay. The
+    // command may execute the new file, and a file cannot be executed while it is open for writing.
     let has_checks = plan.files.iter().any(|file| file.check.is_some());
     let is_sync_delayed = overlaps_disk_work(plan) && !has_checks;
 

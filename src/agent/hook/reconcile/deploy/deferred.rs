@@ -1,8 +1,9 @@
-//! Overlaps directory syncs with the hook's command, to reduce latency. Hooks with `verify`,
-//! rollback or `rollout` do not use this.
+//! Syncs the directories of replaced files while the hook's command is already running, to reduce
+//! latency. Hooks with `verify`, rollback or `rollout` do not use this module.
 //!
-//! It is safe because the state file marks the command as pending before any file is renamed. If a
-//! power failure undoes a rename, the next start writes the file again and runs the command.
+//! Deferring the sync is safe, because the state file marks the command as pending before any file
+//! is renamed. If a power failure undoes a rename, the next start writes the file again and runs
+//! the command.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
@@ -38,7 +39,8 @@ pub(crate) fn open_replaced(plan: &StatePlan, new: &[NewFile]) -> Vec<File> {
 }
 
 impl DeferredWork {
-    /// Renames the new files over the old ones, and starts to sync their directories. Blocks on the disk.
+    /// Renames the new files over the old ones, and starts to sync their directories in the
+    /// background. This function does blocking I/O.
     pub(crate) fn replace(new: &[NewFile], replaced: Vec<File>) -> Result<Self, WriteError> {
         let mut directories = Vec::new();
         for file in new {

@@ -26,7 +26,7 @@ const LOCK_EVERY: Duration = Duration::from_millis(50);
 const RELOAD_GRACE: Duration = Duration::from_secs(1);
 
 impl Attempt {
-    /// Runs the check of each template that has a new file.
+    /// Validates each file in `new` with its template's `check` command, if the template has one.
     pub(crate) async fn check_each(&self, new: &[NewFile]) -> Result<(), ApplyError> {
         for file in new {
             let plan = self.plan.files.iter().find(|plan| plan.dest == file.dest);
@@ -123,8 +123,8 @@ impl Attempt {
     /// Takes an exclusive lock that serializes all hooks whose `check` runs the same program, such
     /// as `nginx`.
     ///
-    /// New files are installed before they are checked. The lock keeps other hooks from making that
-    /// program read the files in the meantime.
+    /// New files are installed before they are checked. Without the lock, another hook could make
+    /// that program load the unchecked files.
     async fn lock_service(&self, check: &[OsString]) -> Result<Option<Lock>, ApplyError> {
         let program = digest([find_program(check).as_bytes()]);
         let path = self

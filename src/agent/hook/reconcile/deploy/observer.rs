@@ -26,7 +26,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// outage.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The polling interval for a systemd unit while its announcer's state is unchanged.
+/// The polling interval for a service's systemd unit. The unit is queried sooner if the state of
+/// the service's announcer changes.
 const UNIT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A monitor of the affected services and the cluster during one turn. It sends no requests if the
@@ -52,7 +53,8 @@ struct ClusterState {
 struct UnitHistory {
     /// The unit's name and its state before the command, or `None` if the unit is unknown.
     before: Option<(String, UnitState)>,
-    /// The unit's state when it was first seen to have started after the hook's command.
+    /// The unit's state when a start or restart was first detected after the hook's command. Later
+    /// states are compared with it to detect a crash.
     started: Option<UnitState>,
     /// The time of the last systemd query for this unit, and the state that the service's announcer
     /// had then.
@@ -181,8 +183,8 @@ impl UnitHistory {
         } else if state.is_stopped() {
             UnitProgress::Stopped
         } else if state.is_starting() || state.has_failed() {
-            // Count a unit that has failed but is not stopped as starting. The hook's command may
-            // kill the service on purpose, and rely on systemd's `Restart=` to start it again.
+            // Report `Starting` if the unit has failed but systemd has not stopped it. The hook's
+            // command may kill the service on purpose, and rely on `Restart=` to start it again.
             UnitProgress::Starting
         } else {
             UnitProgress::Running

@@ -61,8 +61,8 @@ impl TurnProcess {
         self.raise(Stage::Terminating);
     }
 
-    /// Waits up to one `TICK` for the process to end, and returns its outcome if it does. If the
-    /// hook is shutting down, passes the `shutdown` stage on to the process.
+    /// Waits up to one `TICK` for the process to end, and returns its outcome if it does. First
+    /// terminates or kills the process if the hook's `shutdown` stage requires that.
     pub(crate) async fn wait(&mut self, shutdown: Stage) -> Option<Outcome> {
         if !self.is_running() {
             sleep(TICK).await;

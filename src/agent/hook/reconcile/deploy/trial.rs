@@ -15,7 +15,7 @@ use crate::agent::hook::reconcile::storage::good::FileSet;
 use crate::agent::hook::reconcile::storage::unchecked::{has_unchecked_files, restore_old_files};
 use crate::agent::hook::reconcile::versions::UntriedSteps;
 
-/// The result of comparing the files on disk with a rendering.
+/// The result of comparing the files on disk with the newly rendered files.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Comparison {
     /// Whether the files on disk match the newly rendered files, and the hook's command has
@@ -84,9 +84,9 @@ impl Attempt {
         let state = prepared.state.clone();
         let mut change = self.write_and_check(prepared).await?;
         if change.needs_command() {
-            // The files no longer match the rendering, so another program has just changed one. Do
-            // not record the rendering as applied. The hook's next check of its files will find the
-            // change.
+            // Another program has just changed one of the files, so do not mark `prepared` as
+            // applied. The hook will detect the external change the next time that it checks its
+            // files.
             return Ok(());
         }
 
@@ -95,13 +95,13 @@ impl Attempt {
         self.pass(change, files).await
     }
 
-    /// Replaces the files, and runs the command and `verify`. Returns false if there was nothing to
-    /// do.
+    /// Installs the newly rendered files, and runs the hook's command and `verify`. Returns false
+    /// if there was nothing to do.
     ///
     /// A hook with `verify`, rollback or `rollout` runs its commands even if no file has changed.
     ///
-    /// If this fails after it may have replaced a file, the command stays marked as pending, so
-    /// that the next attempt runs it.
+    /// If an error occurs once files may have been replaced, the command stays marked as pending,
+    /// so that the next attempt runs the command.
     pub(crate) async fn try_state(
         &mut self,
         prepared: Prepared,
@@ -180,8 +180,9 @@ impl Attempt {
         Ok(is_due)
     }
 
-    /// Writes and checks the new files. Also checks the unchanged files if this version of the hook
-    /// has not yet succeeded on this host.
+    /// Writes the new files beside the old ones, and runs their checks. Also checks the unchanged
+    /// files if the hook is defined in a key, and that definition has not yet succeeded on this
+    /// host.
     async fn check_version(&self, prepared: Prepared) -> Result<Change, ApplyError> {
         if !self.plan.is_untried(&self.record) {
             return self.write_and_check(prepared).await;
@@ -209,8 +210,8 @@ impl Attempt {
         }
 
         if self.plan.verify.is_some() {
-            // Require `verify` to keep passing only if `healthy-for` is set explicitly. The default
-            // period is not needed, because the service is not restarted.
+            // Skip the default `healthy-for` period, because the service is not restarted here. An
+            // explicit `healthy-for` setting still applies.
             let terms = TrialTerms {
                 hold: self.plan.hook.healthy_for.unwrap_or_default(),
                 ..terms.clone()
@@ -273,8 +274,9 @@ impl Attempt {
         }
 
         if self.plan.at_once.is_some() {
-            // Forget the files saved for rollback if the key that defines the hook has changed.
-            // Restoring them would require the old definition's commands, which are not kept.
+            // If the hook is defined in a key and its definition has changed, discard the older
+            // files that were saved for rollback. Restoring them would require the old definition's
+            // commands, which are not kept.
             let previous = if self.plan.is_untried(&self.record) {
                 FileSet::default()
             } else {
@@ -307,8 +309,8 @@ impl Attempt {
 
     /// Chooses the files for a rollback, preferring those that last succeeded on all hosts.
     ///
-    /// If a rollback to those files has just failed, chooses the files that last succeeded on this
-    /// host instead. The older files may have failed because their values are obsolete.
+    /// Those files may contain obsolete values that no longer work. So if a rollback to them has
+    /// just failed, chooses the files that last succeeded on this host instead.
     async fn choose_rollback_files(&mut self) {
         if self.recovery.proven.take().is_some() {
             return;
@@ -419,7 +421,7 @@ impl Attempt {
         Ok(())
     }
 
-    /// Runs the command and `verify` with the files that are in place.
+    /// Runs the hook's command and `verify` without changing any output file.
     pub(crate) async fn restart(&mut self, terms: &TrialTerms) -> Result<(), ApplyError> {
         let present = self.use_rollback_plan();
         let result = match self.withdraw(terms, false).await {

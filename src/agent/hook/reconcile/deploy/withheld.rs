@@ -7,8 +7,9 @@ use super::apply::{Attempt, Withheld};
 use crate::agent::announce::withhold::{self, Selection, Withholding};
 
 impl Attempt {
-    /// Sets which services must not be announced. Writes the lease file even if `selection` is
-    /// empty, because the file also tells announcers that a rollout turn is running.
+    /// Tells this host's announcers, through a lease file, which services they must not announce.
+    /// Writes the file even if `selection` is empty, because announcers also learn from it that a
+    /// rollout turn is running.
     pub(crate) fn withhold(&mut self, selection: Selection) -> io::Result<()> {
         let withheld = &mut self.recovery.withheld;
         match &withheld.lease {
@@ -30,19 +31,19 @@ impl Attempt {
         self.recovery.withheld = Withheld::default();
     }
 
-    /// Lets the hook's services be announced again after an attempt.
+    /// Lets the hook's services be announced again after an attempt to apply a change.
     ///
-    /// If the command has yet to succeed, withdrawn services from the `services` setting stay
-    /// withdrawn. Clients must not reach a service whose files are unverified.
+    /// Does nothing if the hook's command has yet to succeed and services from its `services`
+    /// setting are withdrawn. Clients must not reach a service whose files are unverified.
     pub(crate) fn release_unless_pending(&mut self) {
         if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
             self.release_services();
         }
     }
 
-    /// Takes over the lease file with which the hook may have kept its services unannounced before
-    /// a restart. If the hook's command is still pending, the services stay unannounced. If not,
-    /// the lease is released.
+    /// Handles any lease file that the hook left behind before it restarted. Such a file keeps the
+    /// hook's services from being announced. Keeps the lease if the hook's command is still
+    /// pending, and releases it if not.
     pub(crate) fn inherit_lease(&mut self) {
         if self.plan.withholds() && self.record.is_command_pending {
             let selection = Selection {

@@ -20,12 +20,13 @@ pub(crate) use super::follower::FeedState;
 /// the channel is full.
 const REQUESTS_MAX: usize = 1024;
 
-/// The feeds that the hooks of this process share, indexed by the set of watched keys.
+/// The watches and cached keys of this process's hooks. Hooks that watch the same set of keys share
+/// one `Feed`.
 #[derive(Default)]
 pub(crate) struct Feeds(RefCell<BTreeMap<Vec<Subject>, Weak<Feed>>>);
 
-/// A handle to the shared listing and watch of a set of keys. The background task ends when the
-/// last hook drops the handle.
+/// A handle to a background task that reads and watches a set of keys for all hooks that use those
+/// keys. The task ends when the last hook drops the handle.
 pub(crate) struct Feed {
     pub(crate) state: watch::Receiver<FeedState>,
     requests: mpsc::Sender<TreeRequest>,
@@ -33,7 +34,7 @@ pub(crate) struct Feed {
 }
 
 impl Feeds {
-    /// Returns the feed for the keys in `subjects`. Starts the feed if no hook uses it yet.
+    /// Returns the `Feed` for the keys in `subjects`. Starts the feed if no hook uses it yet.
     pub(crate) fn subscribe(&self, client: &Arc<Client>, subjects: &[Subject]) -> Rc<Feed> {
         let mut feeds = self.0.borrow_mut();
         let known = feeds.entry(subjects.to_vec()).or_default();

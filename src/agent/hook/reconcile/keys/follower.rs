@@ -1,8 +1,9 @@
-//! The background task that keeps a local copy of the watched keys. It lists the keys once, applies
+//! The background task that keeps a local copy of the watched keys. It lists the keys, applies
 //! their watch events, and serves consistent snapshots to hooks.
 //!
-//! After an interruption the watches resume. The keys are listed again only if permissions or the
-//! store may have changed.
+//! An interrupted watch normally resumes where it stopped. The keys are listed again if events
+//! alone may not bring the copy up to date, for example after a change of permissions or a
+//! replacement of the store.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -48,14 +49,14 @@ pub(crate) struct FeedState {
     pub(crate) version: u64,
     /// The store index up to which the changes of the watched keys have been received.
     pub(crate) index: u64,
-    /// The index of the last event that was skipped because a listing already included its change.
-    /// Such an event does not advance `version`.
+    /// The index of the last watch event that was skipped because a full read of the keys already
+    /// included its change. A skipped event does not advance `version`.
     pub(crate) overtaken: u64,
     /// The index from which the keys have been followed without interruption.
     pub(crate) start: u64,
     /// The error that currently prevents the hook from reading or watching its keys.
     pub(crate) outage: Option<String>,
-    /// Whether a member has responded at any time.
+    /// Whether any member has responded yet, even if only to refuse a request.
     pub(crate) was_reached: bool,
     pub(crate) warnings: Warnings,
     /// The warning to show if the hook's user lacks read permission for some of the watched keys.
@@ -84,11 +85,11 @@ pub(crate) struct Follower {
     /// the latest interruption.
     start: u64,
     waiting: Vec<TreeRequest>,
-    /// The next time to ask the member whether the watches have received all events up to the index
-    /// of the pending snapshot.
+    /// The time of the next check on whether the watches have caught up. They must reach the index
+    /// at which the next snapshot of the keys is taken.
     probe_at: Instant,
-    /// The deadline for all watches to catch up to the index at which the next snapshot of the keys
-    /// is taken. After the deadline, the keys are read from the cluster instead.
+    /// The deadline for all watches to reach the index of the pending snapshot of the keys. If a
+    /// watch misses the deadline, the keys are reread from the cluster instead.
     settle_by: Instant,
     list_at: Instant,
 }
@@ -236,13 +237,15 @@ impl Follower {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Returns whether the watch reports changes to every listed key. A non-recursive v2 watch omits a directory's children.
+    /// Returns whether the watch covers every key that a read returns. A non-recursive v2 watch
+    /// does not: reading a directory returns its children, but the watch reports no changes to
+    /// them.
     fn has_all_events(&self) -> bool {
         self.subjects[0].recursive || self.subjects[0].api == Api::V3
     }
 
-    /// Stops serving key snapshots to hooks, and switches to `phase`. A pending `NeedsListing`
-    /// takes precedence over `phase`.
+    /// Stops serving key snapshots to hooks, and switches to `phase`. If the current phase is
+    /// `NeedsListing`, keeps that phase, because all keys must still be reread.
     fn interrupt(&mut self, phase: Phase) {
         if self.phase != Phase::NeedsListing {
             self.phase = phase;
@@ -320,8 +323,8 @@ impl Follower {
         }
 
         if self.replica.apply(at, changes) {
-            // Postpone the query that asks the member whether the watch has caught up, because
-            // events are still arriving.
+            // Events are still arriving, so wait longer before asking the member whether the watch
+            // has caught up.
             self.probe_at = self.settle_by.min(Instant::now() + PROBE_AFTER);
             if self.phase == Phase::Live {
                 self.publish(true);
@@ -358,9 +361,9 @@ impl Follower {
         });
     }
 
-    /// Serves `request` and all queued requests for a snapshot of the keys. If no consistent
-    /// snapshot is ready, defers the requests until all watches have reached a common index (the
-    /// barrier).
+    /// Sends a snapshot of the keys in response to `request` and to all queued requests. If no
+    /// consistent snapshot is ready, defers the responses until all watches have reached the same
+    /// index.
     async fn accept(&mut self, request: TreeRequest) -> Result<(), Box<KeyReadError>> {
         self.waiting.push(request);
         while let Ok(request) = self.queue.try_recv() {
@@ -369,8 +372,8 @@ impl Follower {
 
         let is_linearizable = self.waiting.iter().any(|request| request.is_linearizable);
         if is_linearizable || !self.has_all_events() {
-            // List the keys again, and notify all hooks if they have changed. The watch will not
-            // notify the hooks, because it skips events that a listing already includes.
+            // Read all keys again, and notify the hooks if any key has changed. The watch will not
+            // report those changes, because it skips events that a full read already includes.
             let served = self.replica.snapshot();
             self.list(self.replica.index()).await?;
             let trees = served.zip(self.replica.snapshot());
@@ -385,8 +388,8 @@ impl Follower {
 
     /// Starts taking a consistent snapshot of the keys, at index `at_least` or later.
     ///
-    /// Picks an index on a transaction boundary, and checks whether all watches have reached it. If
-    /// no boundary is known, rereads all keys instead.
+    /// Picks an index that does not fall in the middle of a transaction, and checks whether all
+    /// watches have reached it. If no such index is known, rereads all keys instead.
     async fn set_barrier(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
         let at_least = at_least.max(self.replica.index());
         self.replica.barrier = self.find_barrier(at_least).await;
@@ -401,8 +404,10 @@ impl Follower {
         }
     }
 
-    /// Returns an index of at least `at_least` that does not fall in the middle of a transaction.
-    /// In v3 this is `at_least` itself, because a transaction has a single revision.
+    /// Chooses an index at which to take a consistent snapshot of the keys. The index is not below
+    /// `at_least`, and not in the middle of a transaction.
+    ///
+    /// In v3, `at_least` itself qualifies, because a transaction has a single revision.
     async fn find_barrier(&self, at_least: u64) -> Option<u64> {
         if self.subjects[0].api == Api::V3 {
             return Some(at_least);
@@ -414,9 +419,9 @@ impl Follower {
         let (member, _) = watched.max_by_key(|(_, part)| part.tree.index)?;
         let status = fetch_status(&self.client, member.as_ref()?).await.ok()?;
 
-        // Return the index only if the server is oxetcd. The hook must later confirm that its
-        // watches have delivered all events up to this index. Other servers cannot confirm that,
-        // and may lose events.
+        // Return the index only if the server is oxetcd. The hook will ask the server whether the
+        // watches have received all events up to this index. Other etcd implementations cannot
+        // answer that, and may lose events.
         (status.is_oxetcd && status.index >= at_least).then_some(status.index)
     }
 

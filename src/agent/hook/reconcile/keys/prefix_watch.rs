@@ -36,7 +36,7 @@ impl PrefixWatch {
         }
     }
 
-    /// Waits until a key was written, or a watch has begun or ended. Cancel safe.
+    /// Waits until a watched key may have changed, or until a watch fails or recovers. Cancel safe.
     pub(crate) async fn changed(&self) {
         let waits = self
             .0

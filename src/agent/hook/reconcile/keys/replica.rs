@@ -19,9 +19,9 @@ pub(crate) struct Replica {
     pub(crate) parts: Vec<Part>,
     pub(crate) warnings: Warnings,
     pub(crate) barrier: Option<u64>,
-    /// The changes after index `barrier`, each with the position of its watch in `parts`. They are
-    /// buffered until the snapshot at `barrier` has been taken. A timeout in `Follower` bounds this
-    /// wait.
+    /// The changes that are buffered until the keys have been snapshotted at index `barrier`,
+    /// because they are newer than that index. Each is paired with the position of its watch in
+    /// `parts`. A timeout in `Follower` limits how long they are buffered.
     held: Vec<(usize, Changes)>,
     /// The keys of all `parts`, merged into one tree. It is set only while the parts are known to
     /// be consistent with each other.
@@ -37,7 +37,8 @@ pub(crate) struct Part {
 }
 
 impl Replica {
-    /// Creates an empty replica, whose keys have yet to be listed.
+    /// Creates an empty local copy of the watched keys, to be filled by a later read from the
+    /// cluster.
     pub(crate) fn new(subjects: &[Subject]) -> Self {
         let parts = subjects.iter().map(|subject| {
             let mut tree = Tree::empty(&subject.key, subject.api, 0);
@@ -91,8 +92,9 @@ impl Replica {
         held.iter().map(|(_, changes)| changes.last_index()).max()
     }
 
-    /// Applies the changes from watch number `at`, and returns whether any were applied. If a
-    /// snapshot is pending at index `barrier`, changes after that index are buffered instead.
+    /// Applies a watch's changes to `self.parts[at]`, and returns whether any were applied. While a
+    /// snapshot of the keys is being taken at index `self.barrier`, later changes are buffered
+    /// instead.
     pub(crate) fn apply(&mut self, at: usize, mut changes: Changes) -> bool {
         let last = changes.last_index();
         let limit = self.barrier.unwrap_or(u64::MAX);
@@ -108,8 +110,9 @@ impl Replica {
                 // Drop events at or below `part.reached`, because the tree is already up to date at
                 // that revision.
                 //
-                // Such late events are possible because `reached` also advances when a query finds
-                // the keys unchanged. That query misses a key that was created and deleted again.
+                // Such events can occur if a key was created and then deleted. A query may have
+                // found no net change, and advanced `reached` before the watch delivered the two
+                // events.
                 events.retain(|event| revision_of(event) > part.reached);
 
                 let due = events.partition_point(|event| revision_of(event) <= limit);
@@ -137,8 +140,8 @@ impl Replica {
         part.reached = part.reached.max(index.min(limit));
     }
 
-    /// Takes a snapshot of the keys at `index`, which every watch must have reached. Clears
-    /// `barrier`, and returns the changes that were buffered until the snapshot was taken.
+    /// Takes a snapshot of the keys at `index`. Every watch must have delivered its events up to
+    /// that index. Clears `barrier`, which held back later changes, and returns those changes.
     pub(crate) fn settle(&mut self, index: u64) -> Vec<(usize, Changes)> {
         for part in &mut self.parts {
             part.tree.index = index;

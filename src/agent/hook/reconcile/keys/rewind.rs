@@ -18,11 +18,13 @@ use crate::fleet::rollout::View;
 /// A way to find the values that the keys had at an earlier index.
 #[derive(Clone, Copy)]
 enum PastSource {
-    /// The store's own v2 events or v3 revisions since the index that is being reconstructed.
+    /// The store's own history of v2 events or v3 revisions.
     Store,
-    /// A fallback for when the store's history no longer reaches back to the wanted index. It finds
-    /// the earliest current value that was written after that index, and rewinds the keys to just
-    /// before that write.
+    /// A fallback for when the store's history no longer reaches back to the wanted index. It reads
+    /// the keys at a later index, where they may still have had the same values.
+    ///
+    /// That index is just before the oldest write that is newer than the wanted index and has not
+    /// been overwritten.
     RecentStore,
     /// The audit log that `etcdctl history` shows. It covers only some prefixes.
     History,

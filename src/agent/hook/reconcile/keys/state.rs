@@ -18,8 +18,8 @@ use crate::agent::hook::watch::{Changes, Update, Watch, to_v2};
 use crate::client::Client;
 use crate::client::watch::{Change, fetch_progress, fetch_status};
 
-/// The time without watch events after which the hook asks the member whether any events are in
-/// flight.
+/// The maximum wait for the next event while a watch is catching up. The hook then asks the member
+/// whether any events are still in flight.
 pub(crate) const PROBE_AFTER: Duration = Duration::from_millis(10);
 
 /// The maximum wait for a watch to deliver outstanding events. If they do not arrive in time, the
@@ -97,8 +97,9 @@ pub(crate) async fn read_part(
     earlier: Option<&Tree>,
     warnings: &mut Warnings,
 ) -> Result<Tree, ReadError> {
-    // Track the readable keys separately for the listing and for the watch, because a v3 watch may
-    // cover fewer keys than the listing.
+    // `listed` says which keys this read covers, and `watched` says which keys the watch covers.
+    // They are separate, because in v3 the permissions may limit the watch to fewer keys than the
+    // read.
     let (mut tree, listed, watched) = if subject.api == Api::V2 {
         let (index, node, coverage) = listing::read_tree(client, subject, index).await?;
         (Tree::new(&subject.key, index, node), coverage, coverage)
@@ -128,11 +129,12 @@ pub(crate) async fn read_part(
     Ok(tree)
 }
 
-/// Brings every tree in `parts` up to the store index of the last tree, by replaying events. On
-/// failure, returns the watched key of the tree that could not be aligned.
+/// Brings every tree in `parts` up to the store index of the last tree. If that fails for a tree,
+/// returns the tree's watched key as the error.
 ///
-/// If `may_compare` is set, lists a tree's keys again instead, and accepts the tree if they are
-/// unchanged. That works without events, but misses a key that was created and deleted in between.
+/// Normally replays the events between the two indices. With `may_compare`, instead rereads each
+/// tree's keys, and succeeds if they are unchanged. Rereading needs no events, but misses a key
+/// that was created and deleted between the two reads.
 async fn align<'s>(
     client: &Arc<Client>,
     subjects: &'s [Subject],
@@ -187,7 +189,8 @@ async fn replay(
     Some(())
 }
 
-/// Reads the v2 events between two indices. Returns `None` if the member cannot confirm that it sent them all.
+/// Reads the v2 events with an index above `after`, up to and including `until`. Returns `None` if
+/// the member cannot confirm that it has sent all of those events.
 pub(crate) async fn read_events(
     client: &Arc<Client>,
     subject: &Subject,

@@ -111,8 +111,9 @@ pub(crate) struct NewFile {
 /// extension as the destination. The file is removed on drop.
 pub(super) struct CheckedFile {
     pub(super) path: PathBuf,
-    /// A path to the file that goes through the open descriptor in `_directory`. Dropping this
-    /// field deletes the file through that path, so it must be declared before `_directory`.
+    /// The file's path, resolved through the open descriptor in `_directory`. Dropping this field
+    /// deletes the file, which needs the descriptor. So this field must be declared before
+    /// `_directory`.
     temporary: TempPath,
     _directory: Target,
     is_copy: bool,
@@ -238,7 +239,8 @@ pub(super) fn correct_attributes(
             return Ok(());
         }
 
-        // Refuse hard links, because a user may have linked someone else's file here.
+        // Refuse a file with several hard links. A user may have linked another user's file to
+        // `dest`, to make the hook change that file's mode or owner.
         if found.nlink() > 1 {
             return Err(io::Error::other(
                 "its `mode` and `owner` would also apply to its other hard links; remove the file",

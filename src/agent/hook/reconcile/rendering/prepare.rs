@@ -65,17 +65,17 @@ pub(crate) struct SourceCheck {
     /// The sequence number of the latest request from `etcdctl rollout wait` that this hook has
     /// answered, by rereading its file and keys.
     pub(crate) confirmed: u64,
-    /// Whether a newer request from `rollout wait` stays unconfirmed, because the hook file on disk
-    /// differs from the running version.
+    /// Whether the hook has left the latest request from `rollout wait` unconfirmed. This happens
+    /// if the hook file on disk differs from the running version.
     pub(crate) is_outdated: bool,
 }
 
 impl SourceCheck {
-    /// Hashes the hook's settings and templates, and answers the latest probe. A probe is a
-    /// numbered request from `rollout wait` to confirm that the hook is up to date.
+    /// Hashes the hook's settings and templates. Also confirms to `rollout wait` that the hook is
+    /// up to date, unless the hook file has changed on disk.
     ///
-    /// `probe` is the latest probe, and `confirmed` is the last one that the hook has confirmed. A
-    /// new probe stays unconfirmed if the hook file has changed on disk.
+    /// `probe` is the number of the latest confirmation request from `rollout wait`. `confirmed` is
+    /// the number of the last request that the hook has confirmed.
     pub(crate) fn run(plan: &StatePlan, probe: u64, confirmed: u64) -> Self {
         // Use a constant digest if the hook's definition is stored in a key. Edits to that
         // definition are already detected as key changes.
@@ -233,7 +233,7 @@ fn to_files(plan: &StatePlan, texts: Vec<String>) -> Vec<Rendered> {
 }
 
 /// Fetches the host's name and address from its daemon, if `vars` or a template needs them. Fails
-/// if the daemon has not responded yet.
+/// only if the daemon is unavailable and no earlier fetch has succeeded.
 pub(crate) async fn look_up_host(
     plan: &StatePlan,
     tree: &Tree,

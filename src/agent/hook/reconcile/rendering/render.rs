@@ -29,7 +29,7 @@ pub(crate) enum PrepareError {
         "the template key {0} has no value, or may not be read; set it, or correct `source-key`"
     )]
     MissingKey(String),
-    /// This key or file cannot be read, is too long, or is not text.
+    /// The key or file that holds a template is unreadable, too long, or not text.
     #[error("{0}: not usable as a template: {1}")]
     Unusable(String, std::io::Error),
     #[error("cannot render {0}")]
@@ -138,8 +138,9 @@ impl<'h> Templates<'h> {
             }
         };
 
-        // Give a template that is stored in a key only the variables that the hook itself sets.
-        // This process's environment may hold credentials that the key's writer must not see.
+        // If the template is stored in a key, expose only the environment variables that the hook's
+        // definition sets. This process's environment may hold credentials that the template's
+        // author must not see.
         let environment = if is_in_key(template) {
             self.hook.environment.iter().cloned().collect()
         } else {

@@ -37,12 +37,12 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     claims.collect()
 }
 
-/// Carries `is_command_pending` over from a renamed hook's old state file. Applies only to hooks
-/// that are defined in keys. Without the flag, the renamed hook could find its files up to date,
-/// skip the command, and leave the service down.
+/// Marks the hook's command as pending if the hook was renamed while that command was still
+/// pending. Without this, the renamed hook could find its files up to date, skip the command, and
+/// leave the service down. Applies only to hooks that are defined in keys.
 ///
-/// The old name is read from the lock files, so call this before [`claim`] overwrites them. For the
-/// same reason, this saves `record` at once.
+/// Call this before [`claim`], which overwrites the hook's old name in the lock files. `record` is
+/// saved at once, because the rename cannot be detected after that.
 pub(crate) fn inherit_pending_command(
     plan: &StatePlan,
     file: &RecordFile,
@@ -56,8 +56,8 @@ pub(crate) fn inherit_pending_command(
     file.save(record).map_err(StateError::Write)
 }
 
-/// Returns whether another hook has left one of this hook's output files half applied. That hook
-/// wrote the file last, but stopped before running its own command successfully.
+/// Returns whether one of this hook's output files was last written by another hook, which then
+/// stopped before its command had succeeded.
 fn has_unfinished_predecessor(plan: &StatePlan) -> bool {
     plan.resolved_dests().into_iter().any(|dest| {
         let path = to_path(plan, &dest);
@@ -78,7 +78,8 @@ fn to_path(plan: &StatePlan, dest: &Path) -> PathBuf {
 
 fn lock(path: &Path, hook: &str) -> Result<File, TryLockError> {
     let mut file = lock_file::lock(path)?;
-    // Record the hook's name for other hooks to read. Ignore an error, because the lock holds without the name.
+    // Write the hook's name into the lock file, so that other hooks can tell who holds the lock.
+    // Ignore an error, because locking does not depend on the name.
     let _ = file
         .set_len(0)
         .and_then(|()| file.write_all(hook.as_bytes()));

@@ -26,8 +26,8 @@ pub(crate) struct DriftDetector {
     /// The output files that have existed at some point since the hook started. Each maps to
     /// whether the file has been seen with its configured `mode` and `owner`.
     seen: BTreeMap<PathBuf, bool>,
-    /// Whether [`correct_attributes`] still has to run because the last inspection found externally
-    /// changed files.
+    /// Whether a call of [`correct_attributes`] is due, to restore the files' mode and owner. Set
+    /// when `inspect` finds a file that another program has changed.
     pub(crate) needs_correction: bool,
 }
 
@@ -131,7 +131,10 @@ pub(crate) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rend
 }
 
 /// Restores the configured `mode` and `owner` of output files after another program has changed
-/// them. Runs without a rollout turn, so that a halted rollout cannot leave a secret exposed.
+/// them.
+///
+/// Does not wait for a rollout turn. Wrong permissions may expose a secret, and must be corrected
+/// even while the rollout is halted.
 pub(crate) fn correct_attributes(
     plan: &StatePlan,
     record: &RenderRecord,
@@ -150,9 +153,9 @@ pub(crate) fn correct_attributes(
             continue;
         }
 
-        // Skip the file if the configured `mode` or `owner` differs from the one saved for
-        // rollback. That setting may just have been rolled back, and must not be applied again
-        // here.
+        // Skip the file if its configured `mode` or `owner` differs from that of its last good
+        // version. A rollback may just have reverted that setting, and correcting the file would
+        // apply the setting again.
         if !plan.rolls_back || !FileSet::has_other_attributes(plan, file) {
             result = result.and(output::correct_attributes(
                 &file.dest, file.mode, file.owner,
@@ -173,8 +176,8 @@ pub(crate) fn list_drift(record: &RenderRecord) -> Vec<Drift> {
     changes.collect()
 }
 
-/// Returns the external change to record for a file, given the change recorded so far (`known`) and
-/// the change now seen on disk (`found`).
+/// Decides which edit by another program to keep on record for a file. `known` is the edit recorded
+/// so far, and `found` is the edit now seen on disk.
 fn merge(
     known: Option<ForeignChange>,
     found: Option<ForeignChange>,
@@ -189,8 +192,8 @@ fn merge(
         // the file's ctime, which may have advanced since the edit, for example through a `chmod`.
         Some(found) if found.deviation == known.deviation && !known.is_restored => Some(known),
         Some(found) => Some(found),
-        // Forget an external edit that has disappeared under `drift: report`. In that mode the hook
-        // never restores content, so marking the edit as restored would be wrong.
+        // The file no longer has the external edit. With `drift: report`, forget the edit instead
+        // of marking it as restored, because the hook never restores content in that mode.
         None if leaves_edits && matches!(known.deviation, Deviation::Content(_)) => None,
         None => Some(ForeignChange {
             is_restored: true,

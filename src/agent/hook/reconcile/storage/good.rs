@@ -61,7 +61,7 @@ struct StoredAttributes {
 }
 
 impl FileSet {
-    /// Reads the hook's current files from disk.
+    /// Reads the hook's output files as they currently are on disk.
     pub(crate) fn capture(plan: &StatePlan) -> Result<Self, WriteError> {
         let mut set = Self::default();
         set.complete(plan, &RenderRecord::default())?;
@@ -82,8 +82,9 @@ impl FileSet {
             .retain(|dest, _| plan.files.iter().any(|file| file.dest == *dest));
         set.complete(plan, record)?;
 
-        // Use the installed files if they match the state file's digests and the saved copies do
-        // not. The copies can be stale if the disk was full after the last successful change.
+        // The saved copies of the last good files can be stale if the disk was full after the last
+        // successful change. Detect that with the digests in the state file, and use the installed
+        // files instead if they match those digests.
         if !record.is_command_pending
             && !set.has_digests(&record.files)
             && let Ok(present) = Self::capture(plan)
@@ -116,8 +117,8 @@ impl FileSet {
         write().map_err(|error| WriteError::new(&path, error))
     }
 
-    /// Reads from disk each output file that this set lacks.
-    /// If a pending change has replaced a file, reads its backup instead.
+    /// Reads from disk each output file that is not in this set yet. If an unfinished change has
+    /// already replaced the file, reads the file's backup instead.
     fn complete(&mut self, plan: &StatePlan, record: &RenderRecord) -> Result<(), WriteError> {
         self.format = FORMAT;
         for file in &plan.files {
@@ -151,11 +152,11 @@ impl FileSet {
         }
     }
 
-    /// Removes the files that another program has edited from this set, so that a rollback
-    /// preserves the edits. Applies only with `drift: report`.
+    /// Returns this set of rollback files without those that another program has edited, so that a
+    /// rollback preserves the edits. Changes nothing unless the hook has `drift: report`.
     ///
-    /// A file stays in the set if the hook has since written different content to it, because the
-    /// rollback must undo that write.
+    /// A file stays in the set if the hook's own last write differs from the saved copy, because
+    /// the rollback must undo that write.
     pub(crate) fn without_edited(mut self, plan: &StatePlan, record: &RenderRecord) -> Self {
         if plan.leaves_edits() {
             self.files.retain(|dest, good| {
@@ -190,11 +191,11 @@ impl FileSet {
         self.lineage.add_state(state);
     }
 
-    /// Keeps the previous set of good files only if a rollback could use it. That requires both of
-    /// these conditions:
+    /// Discards the saved files that preceded the last good files, unless a rollback could use
+    /// them. The older files are kept only if both conditions hold:
     ///
-    /// - The set was rendered from `proven`, the version of the keys that succeeded on all hosts.
-    /// - The set differs from `wanted`, the files about to be applied.
+    /// - They were rendered from `proven`, the version of the keys that succeeded on all hosts.
+    /// - They differ from `wanted`, the files about to be applied.
     pub(crate) fn keep_proven(&mut self, proven: Option<&str>, wanted: &BTreeMap<PathBuf, String>) {
         self.lineage.keep_proven(proven);
         if self

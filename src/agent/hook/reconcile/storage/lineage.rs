@@ -22,7 +22,7 @@ pub(crate) type Contents = BTreeMap<PathBuf, String>;
 /// Releases older than 0.4.0 ignore this history, and drop it when they save.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
-    /// The digests of the key versions that all produced the last good files, newest first.
+    /// The digest of each version of the keys that renders to the last good files, newest first.
     values: Vec<String>,
     earlier: Option<EarlierFiles>,
 }
@@ -47,8 +47,8 @@ impl Lineage {
         }
     }
 
-    /// Records that the version of the keys with digest `state` produces the last good files when
-    /// rendered.
+    /// Records another version of the keys that renders to the last good files. `state` is the
+    /// digest of that version.
     pub(crate) fn add_state(&mut self, state: &str) {
         let values = to_values(state);
         self.values.retain(|known| *known != values);
@@ -56,11 +56,11 @@ impl Lineage {
         self.values.truncate(VERSIONS_MAX);
     }
 
-    /// Discards the older files in `self.earlier` unless a rollback needs them.
+    /// Discards `self.earlier`, an older set of rendered files, unless a rollback needs them.
     ///
-    /// `state` is the digest of the keys that last succeeded on all hosts. A rollback needs the
-    /// older files only if they were rendered from those keys, and this host's last good files were
-    /// not.
+    /// `state` is the digest of the keys that last succeeded on all hosts. The earlier files are
+    /// kept only if they were rendered from those keys, and this host's last good files were
+    /// rendered from other keys.
     pub(crate) fn keep_proven(&mut self, state: Option<&str>) {
         let is_proven =
             |values: &[String]| state.is_some_and(|state| values.contains(&to_values(state)));
@@ -74,8 +74,8 @@ impl Lineage {
         }
     }
 
-    /// Returns the older version of the files that was kept for a rollback, with the lineage of
-    /// that version. Returns `None` if only the last good files are kept.
+    /// Returns the older set of files that was kept for a rollback, with a `Lineage` that records
+    /// which versions of the keys produce those files. Returns `None` if no older set was kept.
     pub(crate) fn into_earlier(self) -> Option<(Self, Contents)> {
         let EarlierFiles { values, contents } = self.earlier?;
         Some((

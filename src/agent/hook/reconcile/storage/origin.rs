@@ -104,7 +104,8 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
 
     let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
     let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
-    // A single key shows that the new cluster has the hook's data in two cases:
+    // Decide whether the hook's data has arrived in the new cluster. Finding just one of the
+    // expected keys is enough in two cases:
     //
     // - The key has no TTL or lease, so an operator must have written it.
     // - The cluster received all its keys at once, for example from a backup.
@@ -118,8 +119,9 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         ..Hold::default()
     };
     let Some(origin) = origin else {
-        // Releases up to 0.2.0 did not record which keys the hook used. Without that list, pause
-        // the hook unless at least one existing key passes the `suffices` test above.
+        // Releases up to 0.2.0 did not record which keys the hook used, so they cannot be checked
+        // one by one. Pause the hook unless some existing key shows that the new cluster has the
+        // hook's data (see `suffices`).
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
 

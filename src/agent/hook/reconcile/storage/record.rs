@@ -45,8 +45,9 @@ pub(crate) struct RenderRecord {
     pub(crate) files: BTreeMap<PathBuf, String>,
     /// Whether files were replaced and the command has not succeeded since.
     pub(crate) is_command_pending: bool,
-    /// The digest that each file had before the pending change. Only a file that still matches is
-    /// backed up, so that a retry cannot overwrite the good backup with unverified content.
+    /// The digest that each file had before the pending change. A file is backed up only if it
+    /// still has this digest, so that a retry cannot overwrite the good backup with unverified
+    /// content.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) working: BTreeMap<PathBuf, String>,
     /// Whether the hook was known to have read permission for all its watched keys when it last
@@ -59,9 +60,9 @@ pub(crate) struct RenderRecord {
     /// The services that the host announced before the pending change. Release 0.2.0 ignores this field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) services: Vec<LocalService>,
-    /// The digest of the files and settings of a change that was interrupted after its command had
-    /// succeeded. It lets the hook resume that change without rerunning the command. Release 0.2.0
-    /// ignores this field.
+    /// A digest of the pending change's files and settings, present if the change was interrupted
+    /// after its command had succeeded. It lets the hook resume the change without rerunning the
+    /// command. Release 0.2.0 ignores this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holding: Option<String>,
     /// The last external change to each output file. Release 0.3.0 ignores this field.
@@ -88,7 +89,7 @@ pub(crate) struct RenderRecord {
     pub(crate) had_other_key: bool,
 }
 
-/// A change of a rendered file by another program.
+/// A change that another program has made to one of the hook's output files.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ForeignChange {
     pub(crate) deviation: Deviation,
@@ -131,19 +132,19 @@ impl RenderRecord {
         serde_json::from_slice(&std::fs::read(path).unwrap_or_default()).unwrap_or_default()
     }
 
-    /// Updates the record to match the hook's current settings. A hook with `verify`, rollback or
-    /// `rollout` needs the newer file format.
+    /// Updates the record to match the hook's current settings. Selects file format 2 if the hook
+    /// has `verify`, rollback or `rollout`, and format 1 if not.
     ///
     /// Also removes the files saved for a rollback, if the hook no longer rolls back or the record
-    /// was in the old format.
+    /// was in format 1.
     pub(crate) fn adapt(&mut self, plan: &StatePlan) -> Result<(), StateError> {
         let had_good = plan.good_path().exists();
         if self.format.is_none() || !plan.rolls_back {
             atomic_file::remove_if_exists(&plan.good_path()).map_err(StateError::Write)?;
         }
 
-        // The old format (no `format` field) is only used by hooks without `verify`. Store
-        // `NO_VERIFY`, so that a `verify` added since then is detected as an edit.
+        // A state file without `format` was written while the hook had no `verify`. Record that as
+        // `NO_VERIFY`, so that a newly added `verify` is detected as an edit.
         if self.format.is_none() && plan.is_guarded() {
             self.verified = Some(NO_VERIFY.to_owned());
         }
@@ -220,8 +221,9 @@ pub(crate) fn request_retry(directory: &Path, name: &str) -> Result<(), RetryErr
     if !record.has_rolled_back() {
         return Err(RetryError::NotRolledBack(name.to_owned()));
     }
-    // Refuse if the hook uses `rollout`, which a non-empty `view.state` indicates. Its failure has
-    // halted all hosts, so the retry must go through the cluster.
+    // Refuse a local retry if the hook uses `rollout`, as a non-empty `view.state` shows. The
+    // hook's failure has halted the rollout for all hosts, so the retry must go through the
+    // cluster.
     if matches!(&record.progress, Some(Progress::Undone { view, .. }) if !view.state.is_empty()) {
         return Err(RetryError::Halted(name.to_owned()));
     }
@@ -242,9 +244,13 @@ pub(crate) struct RecordFile {
 impl RecordFile {
     /// Locks and reads the hook's state file.
     ///
-    /// Starts a fresh record if the file is damaged, and normally also if the watched `key` has
-    /// changed. The hook then compares its rendered files with those on disk. A pending command
-    /// survives a change of `key`.
+    /// Starts a fresh record in these cases:
+    ///
+    /// - The file is damaged.
+    /// - The hook now watches a different `key`. A pending command is carried over. A hook that is
+    ///   defined in the cluster keeps its whole record, unless it has switched keyspaces.
+    ///
+    /// With a fresh record, the hook compares its rendered files with those on disk.
     ///
     /// # Errors
     ///
@@ -259,9 +265,9 @@ impl RecordFile {
         }
         let mut record: RenderRecord = serde_json::from_value(json).unwrap_or_default();
 
-        // The record is reset below if the hook was edited to watch a different key. Prevent that
-        // reset for a hook that is defined in the cluster, because a rollback needs the previous
-        // definition from this record.
+        // If a hook stored in the cluster now watches a different key of the same keyspace, keep
+        // its record and update only the key. The reset below would lose the hook's previous
+        // definition, which a rollback needs.
         if record.hook.is_some() && record.key.starts_with("v3:") == key.starts_with("v3:") {
             record.key = key.to_owned();
         }

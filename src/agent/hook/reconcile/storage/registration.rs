@@ -23,7 +23,8 @@ use crate::agent::hook::subject::Subject;
 use crate::client::Client;
 use crate::fleet::rollout::Group;
 
-/// The version of the registration file's format.
+/// The format version of the `.rollout` files, which record the rollouts that this host's hooks
+/// have joined.
 const FORMAT: u32 = 1;
 
 const EXTENSION: &str = "rollout";
@@ -40,7 +41,8 @@ struct Note {
     group: Group,
 }
 
-/// A running hook's membership in a rollout. The hook service does not leave the rollout while this value exists.
+/// A running hook's membership in a rollout. While this value exists, its file lock keeps the host
+/// from being unregistered from the rollout.
 pub(crate) struct Registration {
     pub(crate) group: Group,
     _lock: Lock,
@@ -91,9 +93,9 @@ impl Note {
         hook.is_ok_and(|hook| !self.is_rollout_of(&hook))
     }
 
-    /// Returns whether this rollout registration is obsolete, for a hook that is defined in a key.
-    /// That is the case if the hook was removed, or was edited to leave the rollout. An edit of a
-    /// state hook counts only once the new definition has been applied successfully.
+    /// Returns whether a hook that is defined in a key has left this rollout, through removal or an
+    /// edit. An edited state hook leaves only once its new definition has been applied
+    /// successfully.
     fn is_obsolete_for_key_hook(&self, state: &Path) -> bool {
         let name = &self.group.hook;
         let Ok(hooks) = read_key_hooks(&self.directory, state) else {
@@ -158,8 +160,8 @@ pub(crate) async fn leave_obsolete(
             continue;
         };
 
-        // Do not leave the rollout if the registration file is locked. The lock means that the hook
-        // is still running, and must not lose its turn.
+        // Stay in the rollout if the registration file is locked. The hook is then still running,
+        // and must keep its turn.
         let Ok(_lock) = Lock::take(&path) else {
             continue;
         };

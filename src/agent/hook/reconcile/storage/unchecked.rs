@@ -20,7 +20,8 @@ use crate::agent::hook::reconcile::output::{self, KEPT, NewFile, Signature, Writ
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::host::atomic_file::{self, remove_if_exists, sync_directory_of};
 
-/// The version of the journal's format.
+/// The format version of `NAME.unchecked`, the journal that lists the files to restore after a
+/// crash.
 const FORMAT: u32 = 1;
 
 /// New files that have replaced the old files so that the hook's `check` can test them. Dropping
@@ -28,7 +29,8 @@ const FORMAT: u32 = 1;
 pub(crate) struct UncheckedFiles {
     plan: Arc<StatePlan>,
     dests: Vec<PathBuf>,
-    /// The metadata of the new files at the time when the check passed.
+    /// The metadata of the new files when they passed the hook's `check` command. Used to detect
+    /// later modifications.
     passed: Signature,
 }
 
@@ -81,7 +83,7 @@ impl UncheckedFiles {
         self.passed = output::signature(&self.dests);
     }
 
-    /// Returns whether the files are unmodified since the check passed.
+    /// Returns whether the files are unmodified since they passed the hook's `check` command.
     pub(crate) fn is_intact(&self) -> bool {
         self.passed == output::signature(&self.dests)
     }
@@ -99,7 +101,8 @@ impl UncheckedFiles {
 
 impl Drop for UncheckedFiles {
     fn drop(&mut self) {
-        // If restoring fails, keep the journal and the old files, so that the next attempt can retry and report the error.
+        // Restore the old files. If that fails, keep the saved old files and the undo journal that
+        // lists them, so that the hook's next attempt can retry and report the error.
         if restore_old_files(&self.plan).is_err() {
             return;
         }
@@ -127,8 +130,8 @@ impl Journal {
     }
 }
 
-/// Returns whether new files may be installed for the hook's `check` that have been neither
-/// accepted nor reverted yet.
+/// Returns whether unchecked files may be in place. The hook installs new files provisionally to
+/// run its `check` command. They count as unchecked until they are accepted or reverted.
 pub(crate) fn has_unchecked_files(plan: &StatePlan) -> bool {
     to_journal_path(plan).exists()
 }

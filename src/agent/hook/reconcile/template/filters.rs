@@ -22,9 +22,11 @@ pub(crate) use super::text::{CHECKED, OPERAND};
 /// around the subject of a slice, such as `x` in `x[1:]`.
 pub(crate) const DEFINED: &str = "__defined";
 
-/// The name of an internal template function that tracks whether a loop hit `break` on its first
-/// item. MiniJinja would wrongly run the loop's `else` block in that case. The function stores a
-/// flag, and returns the flag's previous value.
+/// The name of an internal template function that stores a flag, and returns the flag's previous
+/// value.
+///
+/// The flag records that a loop hit `break` on its first item. It is used to skip the loop's `else`
+/// block, which MiniJinja would wrongly run in that case.
 pub(crate) const BROKE: &str = "__broke";
 
 /// The filters that use their input as text. The input passes through [`as_text`] first.
@@ -39,10 +41,10 @@ const OF_TEXT: &[&str] = &[
 #[rustfmt::skip]
 const OF_ITEMS: &[&str] = &["join", "max", "min", "pprint", "sum", "to_json", "to_nice_json", "to_nice_yaml", "to_yaml", "tojson"];
 
-/// Filters whose input must be defined, but may contain undefined items. This lets a template drop
-/// such items with `select`.
+/// The filters that reject an undefined input, but accept undefined items inside the input. A
+/// template can therefore remove undefined items with `select`.
 ///
-/// The `default` filter is not checked at all, because its purpose is to accept an undefined input.
+/// The `default` filter is not listed, because its purpose is to accept an undefined input.
 #[rustfmt::skip]
 const OF_VALUE: &[&str] = &[
     "abs", "attr", "batch", "bool", "chain", "count", "dictsort", "filesizeformat", "first", "float", "groupby", "int",
@@ -235,7 +237,8 @@ fn add_conversions(engine: &mut Environment<'static>) {
             let width = usize::from(width.or(options.get("width")?).unwrap_or(80));
             options.assert_all_used()?;
             let margin = width.saturating_sub(text.chars().count());
-            // If the padding cannot be split evenly, put the extra space on the left only for an odd width, as Python does.
+            // If the padding cannot be split evenly, match Python: the extra space goes on the left
+            // if `width` is odd, and on the right if it is even.
             let left = margin / 2 + (margin & width & 1);
             Ok::<_, Error>(format!(
                 "{}{text}{}",

@@ -55,8 +55,8 @@ impl From<HostFacts> for HostVariable {
 }
 
 impl HostVariable {
-    /// Fetches the host's name and address from the local daemon, and keeps the old values after an error. Fails only if the
-    /// daemon is unavailable and has never responded.
+    /// Fetches the host's name and address from the local daemon. If the request fails, keeps the
+    /// old values. Returns an error only if the daemon is unavailable and has never responded.
     pub(crate) async fn refresh(&self, client: &Client) -> Result<(), RecordError> {
         let response = client.fetch_own_address().await;
         let mut facts = self.lock();

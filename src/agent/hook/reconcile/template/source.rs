@@ -7,8 +7,8 @@ use super::filters::{BROKE, CHECKED, DEFINED, OPERAND, is_checked};
 
 /// The limit on two measures of a template's complexity:
 ///
-/// - The tokens in one expression, counting each list item separately.
-/// - The total `elif`s of an `if` block and the blocks that enclose it.
+/// - The number of tokens in one expression. In a list, only the longest item counts.
+/// - The number of `elif`s in an `if` block, plus those in the blocks that enclose it.
 const CHAIN_MAX: usize = 2000;
 
 /// Maximum nesting depth of brackets and blocks. It matches MiniJinja's own limit.
@@ -28,8 +28,8 @@ pub(crate) struct TooComplex(usize);
 /// The snippets to insert into the template source, each with its byte offset.
 type Insertions = Vec<(usize, &'static str)>;
 
-/// Returns the template source with calls to the checks in `filters` inserted. Syntax errors are
-/// left for MiniJinja to report.
+/// Rewrites a template's source so that it calls the runtime checks of the `filters` module, such
+/// as the check for undefined values. Leaves syntax errors for MiniJinja to report.
 pub(crate) fn instrument(text: &str) -> Result<String, TooComplex> {
     let mut insertions = scan(text, |_, _| {})?;
     insertions.sort_by_key(|(at, _)| *at);
@@ -207,7 +207,7 @@ struct Level {
     length: usize,
     /// The number of tokens in the longest comma-separated item before the current one.
     longest: usize,
-    /// Whether the current operand follows a `~`.
+    /// Whether the current operand follows Jinja's concatenation operator, `~`.
     is_concatenated: bool,
     /// The offset of the current operand.
     operand: usize,
@@ -222,7 +222,7 @@ fn instrument_tag(text: &str, mut at: usize, insertions: &mut Insertions) -> Opt
     let mut outer = Vec::<Level>::new();
     let mut before = "";
     let mut follows_operand = false;
-    // Track the total number of tokens in the enclosing bracket levels (`outer`).
+    // Keep a running total of the tokens in `outer`, because they count towards `CHAIN_MAX` too.
     let mut enclosing = 0;
 
     loop {

@@ -1,8 +1,12 @@
-//! Finds the keys that caused a template error. Errors name keys but never values, which may be passwords.
+//! Finds the keys that caused a template error. Errors name keys but never values, which may be
+//! passwords.
 //!
-//! MiniJinja's values do not record which key they came from, and MiniJinja passes no context when it reads a node's fields.
-//! So reads are recorded in thread-local state, and an error is matched against those reads. A string is identified by its
-//! memory address, which stays the same as it passes through variables, lists and arguments.
+//! MiniJinja's values do not record which key they came from. This module therefore records each
+//! read of a key, and matches an error against those reads. A string is identified by its memory
+//! address, which stays the same as it passes through variables, lists and arguments.
+//!
+//! The reads are kept in thread-local state, because MiniJinja passes no context when a template
+//! reads a field of a key's node.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -21,8 +25,8 @@ use crate::util::user_file::excerpt;
 /// the error names the most recently read keys.
 const KEYS_MAX: usize = 3;
 
-/// The minimum number of bytes by which the traced strings (`Trace::derived`) must grow before
-/// unused ones are freed again.
+/// The minimum number of bytes added to `Trace::derived` between two sweeps. A sweep frees the
+/// strings that the template no longer references.
 const SWEEP_BYTES_MIN: usize = 64 << 10;
 
 /// The estimated memory overhead of one entry in `Trace::derived`.
@@ -112,7 +116,8 @@ impl Trace {
     }
 }
 
-/// Resets this thread's trace before a template is rendered.
+/// Resets this thread's record of which keys the template's values came from. Call this before
+/// rendering a template.
 pub(crate) fn begin(template: &str) {
     TRACE.set(Trace {
         template: template.to_owned(),
@@ -120,7 +125,8 @@ pub(crate) fn begin(template: &str) {
     });
 }
 
-/// Clears this thread's trace after a rendering, to free the key values that the trace holds.
+/// Clears this thread's record of the keys that a template has read. Call this after rendering, to
+/// free the recorded values.
 pub(crate) fn end() {
     TRACE.take();
 }
@@ -158,7 +164,8 @@ fn shorten_key(node: &TreeNode) -> Arc<str> {
     excerpt(key).into()
 }
 
-/// Records another read of a value that [`read`] returned earlier, and returns the value.
+/// Marks `value`, which [`read`] returned earlier, as the most recently read value, and returns it.
+/// Template errors can name the most recently read keys.
 pub(crate) fn read_again(value: &Arc<str>) -> Arc<str> {
     TRACE.with_borrow_mut(|trace| {
         trace.clock += 1;
@@ -192,9 +199,9 @@ pub(crate) fn find_origin(value: &Value) -> Origin {
             return origin.clone();
         }
 
-        // A macro or a `set` block outputs a copy of a string, marked as safe, so the lookup by
-        // address above misses it. Attribute such a string to the most recently read key if the
-        // contents match.
+        // The lookups above identify a string by its memory address, so they miss copies. A macro
+        // or a `set` block returns such a copy, and marks it as safe. If a safe string equals the
+        // value of the most recently read key, assume that it came from that key.
         match trace.reads.get(&trace.latest) {
             Some(read) if value.is_safe() && read.value.trim() == text.trim() => {
                 Origin::from_key(&read.key)
@@ -213,9 +220,9 @@ pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     };
     TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
 
-    // Rebuild the value from the `Arc`, because origins are looked up by address and MiniJinja may
-    // store a short string inline. Do not rebuild a value that is marked safe, because it would
-    // lose the mark.
+    // Rebuild the value from `text`, so that it has the memory address that was just recorded. The
+    // original may have a different address, because MiniJinja can store a short string inline.
+    // Leave a string that is marked `safe` as it is, because rebuilding would drop the mark.
     if value.is_safe() {
         value
     } else {
@@ -223,8 +230,8 @@ pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     }
 }
 
-/// Returns a copy of `text` that the type checks accept as an intentional string. Used for the
-/// result of the `string` filter. The original stays unmarked, so its other uses are still checked.
+/// Returns a copy of `text` that is marked as an intentional string, so that type checks accept it.
+/// The `string` filter uses this. The original is not marked, so its other uses are still checked.
 pub(crate) fn declare_text(text: &Value, mut origin: Origin) -> Value {
     let copy = match text.as_str() {
         Some(content) if text.is_safe() => Value::from_safe_string(content.to_owned()),
@@ -249,7 +256,8 @@ pub(crate) fn describe_origin(value: &Value) -> Option<String> {
     })
 }
 
-/// Records the input of a failed template operation, unless an inner operation has already recorded its input.
+/// Records the input of a failed template operation, so that the error can name the key that the
+/// input came from. If operations are nested, the innermost one's input is kept.
 pub(crate) fn blame(input: Option<&Value>) {
     TRACE.with_borrow_mut(|trace| trace.culprit = trace.culprit.take().or_else(|| input.cloned()));
 }
@@ -306,8 +314,11 @@ fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
         .copied()
 }
 
-/// Formats a key for an error message. A template may build a key from a secret value, so each component is redacted
-/// unless it exists in the tree or appears in the template.
+/// Formats a key for an error message, hiding the parts that a template may have built from a
+/// secret value.
+///
+/// Once the template has read any value, a path component is shown only if it exists in `tree` or
+/// appears in the template's source.
 pub(crate) fn show_key(tree: &Tree, key: &str) -> String {
     TRACE.with_borrow_mut(|trace| {
         let key = excerpt(key);
@@ -324,8 +335,8 @@ pub(crate) fn show_key(tree: &Tree, key: &str) -> String {
 
         let shown = names.collect::<Vec<_>>().join("/");
         if shown == key {
-            // The error can name the whole key, so it need not mention the keys that the template
-            // read earlier. Forget those reads.
+            // Nothing was redacted, so the error already identifies its key. Clear the recorded
+            // reads, so that the error does not also list them as possible causes.
             trace.reads.clear();
         }
         shown

@@ -56,7 +56,8 @@ impl Guard {
         self.report_failure(step, error.summary(), text).await
     }
 
-    /// Publishes the details of a failure to apply the current keys, and returns those details.
+    /// Records in the hook's status that applying the current keys has failed at `step`, such as
+    /// `verify`. Returns the recorded details.
     pub(super) async fn report_failure(
         &self,
         step: &str,
@@ -139,9 +140,10 @@ impl Guard {
         }
     }
 
-    /// Reads the systemd journal of the units in the hook's `services` setting. If a name there
-    /// matches an announced service, also reads the journal of the unit that its announcer is bound
-    /// to.
+    /// Reads the systemd journal of these units:
+    ///
+    /// - The units that are named in the hook's `services` setting.
+    /// - The unit behind each announced service that the setting names.
     async fn read_journal(&self) -> String {
         let names = self
             .attempt

@@ -15,8 +15,9 @@ impl Guard {
     pub(super) async fn note_drift(&mut self) {
         self.record_drift().await;
 
-        // Do not correct modes and owners if there are no rendered files. The hook may be on hold
-        // because its keys are missing, and must then leave manual changes alone.
+        // Do not restore modes and owners while the hook has no rendered files to apply. The hook
+        // may be paused because its keys are missing, and a paused hook must leave manual changes
+        // alone.
         if self.prepared.is_none() || !std::mem::take(&mut self.drift.needs_correction) {
             return;
         }

@@ -59,8 +59,8 @@ impl EditedVerify {
 }
 
 impl Guard {
-    /// Returns when to test a newly edited `verify` command next. Returns `None` while a change is
-    /// pending, because the command might need the new files to pass.
+    /// Returns the time of the next trial run of a newly edited `verify` command. Returns `None`
+    /// while a change is pending, because `verify` might fail until the new files are installed.
     pub(super) fn find_verify_due(&self) -> Option<Instant> {
         if !self.machine.is_current() || self.is_held {
             return None;
@@ -68,8 +68,8 @@ impl Guard {
         Some(self.edited_verify.as_ref()?.due)
     }
 
-    /// Returns the error of a `verify` command that was edited, and now fails although the last
-    /// good files are in place.
+    /// Returns the error from testing an edited `verify` command against the last good files, if
+    /// that test failed.
     pub(super) fn find_verify_failure(&self) -> Option<&String> {
         self.edited_verify.as_ref()?.failure.as_ref()
     }

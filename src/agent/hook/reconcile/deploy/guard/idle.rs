@@ -57,24 +57,26 @@ impl Guard {
         // local daemon, because only the daemon ends the poll if the serving member fails.
         let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
 
-        // Keep sending periodic reports if the hook may read only part of what it watches. On each
-        // report, a member checks whether keys have appeared that the hook cannot see.
+        // Keep sending periodic reports if the hook lacks permission to read some of its watched
+        // keys. Each report makes a member check for new keys that are hidden from the hook.
         let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
         let reads_all = matches!(gap, None | Some(Gap::Key));
 
         has_daemon && reads_all && until.is_some_and(|time| self.machine.only_repeats_at(time))
     }
 
-    /// Long-polls until the hook's queue status changes. If the member ends the poll without a
-    /// change, the hook must resend its report. Members older than 0.4.0 end the poll after 30 s.
+    /// Long-polls until the hook's status in the rollout queue changes.
+    ///
+    /// If the member ends the poll without a change, returns `Wakeup::Due`, so that the hook
+    /// resends its report. Members older than 0.4.0 end the poll after 30 s.
     async fn watch_while_idle(&self) -> Wakeup {
         let Some((registration, known)) = self.registration.as_ref().zip(self.machine.news())
         else {
             return Wakeup::Due;
         };
 
-        // Omit `proven`, which is a digest of key values. The status is sent in the URL, which a
-        // proxy may log.
+        // Omit `proven`, because it is a digest of key values, which may be secret. `known` is sent
+        // in the request's URL, where a proxy could log it.
         let known = QueueStatus {
             proven: None,
             ..known.clone()

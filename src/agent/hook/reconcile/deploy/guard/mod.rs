@@ -1,5 +1,6 @@
-//! Implements the *guard*: the task that executes the actions of a state hook's [`Machine`], one at
-//! a time. No other task changes the hook's files or runs its command.
+//! Implements the *guard*: the only task that changes a state hook's files or runs its command. The
+//! hook's state machine ([`Machine`]) chooses the actions, and the guard executes them one at a
+//! time.
 
 mod cause;
 mod drift;
@@ -35,15 +36,15 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::rollout::{Action, Machine, Outcome, Progress, Status, Target};
 use crate::fleet::rollout::{RolloutStep, View};
 
-/// The interval for rechecking whether the hook may request a turn. It requests none while its
-/// rendered files may be out of date, for example during a cluster outage.
+/// The interval for rechecking whether the hook's rendered files may be out of date, as during a
+/// cluster outage. The hook does not request a turn until they are current.
 const STALE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between two attempts to save the last good files.
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
 
-/// The interval at which a hook with an interrupted change checks whether the key that defines the
-/// hook has become unusable. If so, the change is abandoned.
+/// The interval at which a hook with an interrupted change checks its definition in the cluster. If
+/// the definition has become unusable, the hook abandons the change.
 const STRANDED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that installs a hook's rendered files, runs its commands, and rolls back after a failure.
@@ -132,7 +133,8 @@ impl Guard {
         guard
     }
 
-    /// Applies each new rendering until shutdown, or until a failure stops the hook. Returns the exit code.
+    /// Applies each new set of rendered files, until shutdown or until a failure stops the hook.
+    /// Returns the exit code.
     pub(crate) async fn run(mut self, mut feed: watch::Receiver<FeedState>) -> u8 {
         let mut stage = self.attempt.stage.clone();
         let mut targets = self.targets.clone();
@@ -244,8 +246,9 @@ impl Guard {
             && self.machine.owes_rollback()
     }
 
-    /// Returns whether a restart has interrupted a change, and the key that defines the hook is now
-    /// unusable. The change then cannot be finished.
+    /// Returns whether a change that was interrupted by a restart can no longer be finished. That
+    /// happens if the key that defines the hook has changed, and this host cannot load a usable
+    /// definition from it.
     fn is_stranded(&self) -> bool {
         let name = &self.attempt.plan.name;
         self.has_interrupted_version() && self.notify.update(name, |status| status.is_suspended())
@@ -275,9 +278,10 @@ impl Guard {
 
     /// Stores `latest` as the rendered files to apply next, with two exceptions:
     ///
-    /// - If identical files are deferred until a rollout's halt ends, `latest` is deferred in their
-    ///   place.
-    /// - If the hook is on hold because a replaced cluster lacks its keys, nothing is applied.
+    /// - If identical files are already waiting for a halted rollout to resume, `latest` replaces
+    ///   them and waits too.
+    /// - If the cluster was replaced by one that lacks the hook's keys, the hook is paused and
+    ///   `latest` is dropped.
     fn accept(&mut self, latest: Prepared) {
         if self.turn.sources.is_outdated != latest.sources.is_outdated {
             self.machine.repeat(Instant::now());
@@ -385,9 +389,9 @@ impl Guard {
         let digest = prepared.digest.clone();
         let index = prepared.index;
 
-        // A failure report includes the journal lines from `cause.since` on. Keep the first
-        // attempt's time on a retry, because systemd may then refuse to start the service, and only
-        // the earlier lines would show the cause.
+        // Record the time from which a failure report includes systemd journal lines. On a retry,
+        // keep the first attempt's time: systemd may refuse to start the service again, and then
+        // only the first attempt's lines show the cause.
         if !self.attempt.record.is_command_pending {
             self.cause.since = status::now();
         }

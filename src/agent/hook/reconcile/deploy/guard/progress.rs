@@ -17,8 +17,8 @@ impl Guard {
             None => record.has_never_passed(),
         };
 
-        // Keep reporting the hook as edited until its edited commands have run. A typo in a command
-        // does not show until the next key change runs it.
+        // Keep reporting the hook as edited until its edited commands have run. They first run at
+        // the next key change, so a failure then may be caused by the edit rather than by the keys.
         let has_untried_commands = record
             .commands
             .as_ref()
@@ -127,9 +127,10 @@ impl Guard {
         });
     }
 
-    /// Returns the last applied index from the state file. Returns `None` if the index comes from
-    /// another cluster, or is higher than the index of the current keys, which can happen after a
-    /// restore.
+    /// Returns the last applied index from the state file. Returns `None` in two cases:
+    ///
+    /// - The index comes from another cluster.
+    /// - The index is higher than that of the current keys, as can happen after a restore.
     fn find_saved_index(&self) -> Option<u64> {
         let record = &self.attempt.record;
         let is_same_cluster = record.cluster == self.attempt.client.cluster_id();

@@ -90,8 +90,8 @@ impl Guard {
         if self.registration.is_none() {
             self.machine.repair_rollback();
         } else if let Err(error) = self.attempt.restore().await {
-            // Unlike `repair_rollback`, `restore` does not run the hook's command. In a rollout,
-            // the command needs a turn, and a halted rollout grants none.
+            // In a rollout, only the files are restored, without running the hook's command. The
+            // command would need a turn, and a halted rollout grants none.
             self.print(&format!("warning: {error}"));
         }
     }
@@ -99,7 +99,8 @@ impl Guard {
     /// Rolls back to the last good files if an output file is missing, such as a file in `/run`
     /// after a reboot. Does not wait for a rollout turn.
     ///
-    /// Used only while the hook is on hold because a replacement cluster lacks its keys.
+    /// Used only while the hook is paused because the cluster was replaced by one that lacks the
+    /// hook's keys.
     async fn replace_lost_files(&mut self) {
         if !std::mem::take(&mut self.is_unchecked)
             || !self.attempt.plan.rolls_back

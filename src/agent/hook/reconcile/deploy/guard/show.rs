@@ -73,7 +73,7 @@ impl Guard {
             self.confirm_applied();
         }
 
-        // Also log when the hook is still waiting, but for a different reason.
+        // Log the status if it has changed, or if the hook is now waiting for a different reason.
         let has_new_wait = self.find_blocker(&now).is_some() && self.read_wait() != wait_before;
         if has_new_wait || self.shown.as_ref() != Some(&now) {
             self.print_status(&now);
@@ -91,7 +91,9 @@ impl Guard {
         });
     }
 
-    /// Returns what is blocking this host's turn. The cluster reports blockers from cluster version 6 onwards.
+    /// Returns the cluster's explanation of why this host must wait for its turn. Returns `None` if
+    /// the rollout is halted, or if the cluster sent no explanation, as is the case below cluster
+    /// version 6.
     fn find_blocker(&self, status: &Status) -> Option<&ListedBlocker> {
         let Status::Waiting(obstacle) = status else {
             return None;

@@ -51,8 +51,8 @@ pub(super) enum ServiceLiveness {
     /// The service may be running, so the hook must wait for a rollout turn before it applies a
     /// change.
     Unknown,
-    /// The service was already running without the hook's files, so a rollback may delete those
-    /// files.
+    /// The service was already running. It does not depend on files that the hook has yet to
+    /// create, so a rollback may delete those files again.
     Live,
 }
 
@@ -64,7 +64,7 @@ pub(super) struct TurnContext {
     liveness_probed_at: Option<Instant>,
     /// The services that the hook listed when it last reported `Applied` to the cluster.
     pub(super) reported_services: Option<Vec<String>>,
-    /// The step at which the last change has failed, and its output.
+    /// The step that failed during the last change, such as `verify`, and that step's output.
     pub(super) failure: Option<StepFailure>,
     /// Whether `verify` was already failing before the last change. `None` if this was not tested.
     /// The test runs only if one of the host's services was down before the turn.
@@ -79,8 +79,9 @@ pub(super) struct TurnContext {
 }
 
 impl TurnContext {
-    /// Creates the context. Hashes the hook's settings and templates right away, because a failure
-    /// report includes that digest and may be sent before the first rendering.
+    /// Creates the context. For a hook with `rollout`, hashes its settings and templates right
+    /// away. A failure report includes that digest, and may be sent before any file has been
+    /// rendered.
     pub(super) fn new(plan: &StatePlan) -> Self {
         Self {
             sources: plan
@@ -237,8 +238,8 @@ impl Guard {
             .any(|service| service.is_affected(names, &report.items.services))
     }
 
-    /// Returns whether the hook must find out if its service is running before it requests a turn.
-    /// Only a hook that has never succeeded needs to.
+    /// Returns whether the hook must check if its service is running before requesting a turn. This
+    /// applies only to a hook that has never succeeded.
     pub(super) fn needs_liveness_probe(&self) -> bool {
         self.attempt.record.has_never_passed()
             && !self.attempt.record.is_command_pending

@@ -38,11 +38,13 @@ pub(crate) struct Tree {
     pub(crate) modified: u64,
     /// The id of the cluster from which the keys were listed.
     pub(crate) cluster: Option<String>,
-    /// Whether the keys were listed from an oxetcd cluster.
+    /// Whether the server that listed the keys is oxetcd rather than etcd. Used to recognize that
+    /// oxetcd has taken over an etcd cluster.
     pub(crate) is_oxetcd: bool,
     /// The nodes by depth and key, so that the children of a directory are adjacent.
     nodes: OrdMap<(usize, Arc<str>), Arc<TreeNode>>,
-    /// In the sandbox process, the nodes that are fetched from the parent on demand. If set, lookups ignore `nodes`.
+    /// The nodes that are fetched on demand from the parent process. Set only in the child process
+    /// that renders templates. If set, lookups use this field instead of `nodes`.
     remote: Option<Arc<RemoteNodes>>,
     /// The v3 keys that are not valid paths, such as `a//b`, and their values. Templates cannot see
     /// these keys.
@@ -50,7 +52,7 @@ pub(crate) struct Tree {
     /// The number of keys in the watched v3 byte range. This includes siblings such as `/a-b` when
     /// the hook watches `/a`.
     pub(crate) range_keys: usize,
-    /// Whether keys may be missing from the tree because the hook's etcd user may not read them.
+    /// Whether the tree may be incomplete because the hook lacks read permission for some keys.
     pub(crate) is_partial: bool,
     /// The part of the watched range that the hook's permissions cover.
     pub(crate) coverage: Coverage,
@@ -69,7 +71,8 @@ pub(crate) struct TreeNode {
     /// The raw value of a v3 key. Set only if the value is not valid UTF-8.
     pub(crate) binary: Option<Bytes>,
     pub(crate) is_dir: bool,
-    /// Whether the node has a TTL or a lease, or was only retained from an earlier listing.
+    /// Whether the node has a TTL or a lease. Also true if the key has become unreadable, and the
+    /// node only preserves its last known value.
     is_transient: bool,
     is_relative: bool,
     /// The Base64 encoding of the value, cached when a template first needs it.
@@ -224,7 +227,8 @@ impl Tree {
         tree
     }
 
-    /// Records the cluster from which `client` has just listed this tree.
+    /// Records the ID of the cluster from which `client` has just read these keys, and whether that
+    /// cluster runs oxetcd.
     pub(crate) fn note_cluster(&mut self, client: &Client) {
         self.cluster = client.cluster_id();
         self.is_oxetcd = client.is_at_oxetcd();
@@ -413,7 +417,7 @@ impl Tree {
         Ok(key)
     }
 
-    /// Returns the node of a key, which must be normalized by [`clean`].
+    /// Returns the node at `key`. The caller must first normalize `key` with [`clean`].
     pub(crate) fn find(&self, key: &str) -> Option<&Arc<TreeNode>> {
         let Some(remote) = &self.remote else {
             return self.nodes.get(&(depth(key), Arc::from(key)));
@@ -525,7 +529,6 @@ impl TreeNode {
         text.or(self.binary.as_deref())
     }
 
-    /// Returns whether the node has a text or binary value.
     pub(crate) fn has_value(&self) -> bool {
         self.bytes().is_some()
     }

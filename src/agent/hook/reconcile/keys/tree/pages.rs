@@ -23,7 +23,8 @@ const IS_RELATIVE: u8 = 2;
 const HAS_VALUE: u8 = 4;
 const IS_TRANSIENT: u8 = 8;
 
-/// A tree's nodes, in order, split into pages.
+/// A key tree's nodes, split into ordered pages that the template rendering process fetches on
+/// demand.
 pub(crate) struct Pages<'t> {
     tree: &'t Tree,
     pages: Vec<Vec<&'t TreeNode>>,

@@ -97,7 +97,8 @@ impl<'a> Call<'a, '_, '_> {
         Ok(convert(&self.to_text()?).into())
     }
 
-    /// Converts a string to a value that may be printed even if it contains line breaks.
+    /// Exempts `text` from the line injection check, which fails a template that prints a string
+    /// with a line break.
     pub(super) fn allow_line_breaks(&self, text: String) -> Value {
         if is_markup_mode(self.state) {
             return text.into();
@@ -112,9 +113,11 @@ impl<'a> Call<'a, '_, '_> {
     }
 }
 
-/// Returns whether this template uses a string's "safe" flag to mark HTML markup, as Jinja does.
-/// Other templates use the flag to mark strings that may be printed even if they contain line
-/// breaks.
+/// Returns whether a string's "safe" flag has its usual Jinja meaning in this template: the string
+/// is HTML markup.
+///
+/// Other templates use the flag to keep a key's value from injecting lines. They refuse to print a
+/// line break from a string that lacks the flag.
 pub(super) fn is_markup_mode(state: &State) -> bool {
     *state.auto_escape() == AutoEscape::None
 }

@@ -17,7 +17,7 @@ pub(super) const COMMON: Table = &[
 /// The Ansible-compatible filters that replace the default implementations under `syntax: ansible`.
 pub(super) const EXACT: Table = &[("d", default), ("default", default)];
 
-/// The Jinja tests that are available in both template syntaxes.
+/// The Jinja tests that are available both in the default syntax and under `syntax: ansible`.
 pub(super) const COMMON_TESTS: Table = &[
     ("abs", |call| Ok(call.text()?.starts_with('/').into())),
     ("all", |call| {

@@ -48,7 +48,8 @@ pub(super) fn with_percent(template: &str, arguments: &[Value]) -> Result<Value,
 
 fn format_percent_field(flags: &str, conversion: &str, value: Value) -> Result<String, Error> {
     let (conversion, value) = match conversion {
-        // Reject `%c`, because it could turn a number from a key into a line break.
+        // Reject `%c`, because it would let a key's value inject a line break into the file: `10`
+        // would be printed as `\n`.
         "c" => return Err(invalid("the format `%c` is not supported")),
         "s" => ("s", python::to_text(&value)?.into()),
         "r" => ("s", python::to_literal(&value)?.into()),

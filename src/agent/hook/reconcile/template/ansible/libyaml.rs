@@ -94,7 +94,8 @@ fn dump(call: &mut Call, default_indent: i64, default_flow: Value) -> Result<Val
 
 struct Emitter {
     out: String,
-    /// The identities of the collections written so far, to detect a collection that occurs twice.
+    /// The memory addresses of the lists and mappings written so far, used to detect the same
+    /// object occurring twice.
     written: BTreeSet<usize>,
     column: usize,
     /// The number of spaces per indentation level.

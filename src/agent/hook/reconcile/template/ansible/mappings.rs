@@ -41,7 +41,8 @@ fn combine(call: &mut Call) -> Result<Value, Error> {
         list_merge: list_merge.text_or("replace")?,
     };
 
-    // Begin with the last mapping, as Ansible does. That decides the order of keys and of merged lists.
+    // Merge from the last mapping to the first, as Ansible does. The direction affects the order of
+    // keys and list items in the result.
     let operands = [std::slice::from_ref(call.input), call.positional()].concat();
     let mut mappings = flatten_items(operands, 1, true)?;
     let last = mappings

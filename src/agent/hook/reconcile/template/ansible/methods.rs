@@ -161,7 +161,8 @@ pub(super) fn pad(call: &mut Call) -> Result<Value, Error> {
     let left = match call.name {
         "ljust" => 0,
         "rjust" => margin,
-        // Put the extra fill character on the left only if the width is odd, as Python does.
+        // If the padding cannot be split evenly, match Python: the extra character goes on the left
+        // if `width` is odd, and on the right if it is even.
         "center" => margin / 2 + (margin & width & 1),
         _ => {
             let (sign, digits) = text.split_at(usize::from(text.starts_with(['+', '-'])));

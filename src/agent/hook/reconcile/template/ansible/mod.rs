@@ -79,7 +79,7 @@ const EXACT_FILTERS: &[Table] = &[
     strings::EXACT,
 ];
 
-/// Registers the filters and tests that are available in both template syntaxes.
+/// Registers the filters and tests that are available both with and without `syntax: ansible`.
 pub(crate) fn add(engine: &mut Environment<'static>) {
     native::add(engine);
     add_filters(engine, "", COMMON_FILTERS);

@@ -154,7 +154,8 @@ fn convert(value: &Value, is_literal: bool) -> Value {
     })
 }
 
-/// Returns a number that identifies a mutable list or mapping while it exists.
+/// Returns the memory address of a mutable list or mapping, like Python's `id()`. Returns `None`
+/// for any other value.
 pub(super) fn find_identity(value: &Value) -> Option<usize> {
     let list = value
         .downcast_object_ref::<List>()
@@ -244,7 +245,8 @@ fn change_list(call: &Call, items: &mut Vec<Value>) -> Result<Value, Error> {
     Ok(Value::from(()))
 }
 
-/// Resolves an index, which counts from the end if it is negative. Returns `None` if it is before the start.
+/// Converts a Python list index to an offset. A negative index counts from the end. Returns `None`
+/// if the index points before the start of the list.
 fn to_position(index: &Value, length: usize) -> Result<Option<usize>, Error> {
     let index = isize::try_from(index.clone())?;
     Ok(usize::try_from(index)

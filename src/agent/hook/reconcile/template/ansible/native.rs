@@ -37,7 +37,8 @@ pub(super) fn add(engine: &mut Environment<'static>) {
         engine.add_filter(
             name,
             move |state: &mut State, input: Value, rest: Rest<ValueOrKwargs>| {
-                // Reject undefined and too deeply nested values first, because the encoders recurse without a limit.
+                // Reject undefined values. Also reject values that are nested too deeply, because
+                // the JSON and YAML encoders have no recursion limit of their own.
                 check_complete(state, &input, 0)?;
                 filter(state, &input, &rest.into_values())
             },

@@ -7,7 +7,7 @@ use super::call::{Call, Table};
 use super::python::{self, is_float, is_number, to_float};
 use crate::agent::hook::reconcile::template::text::invalid;
 
-/// The filters that are available in both template syntaxes.
+/// The filters that are available both in the default syntax and under `syntax: ansible`.
 pub(super) const COMMON: Table = &[
     ("human_readable", to_human_size),
     ("human_to_bytes", from_human_size),
@@ -83,8 +83,8 @@ fn parse_float(value: &Value) -> Option<f64> {
     }
 }
 
-/// Trims a number and removes its digit separators, as in `1_000`. Returns `None` for a leading,
-/// trailing or doubled underscore.
+/// Removes surrounding whitespace and digit separators, so that `1_000` becomes `1000`. Returns
+/// `None` for a leading, trailing or doubled underscore.
 fn remove_separators(text: &str) -> Option<String> {
     let groups = text.trim().split('_');
     if groups.clone().any(str::is_empty) {

@@ -14,7 +14,8 @@ use crate::agent::hook::reconcile::template::text::{OPERAND, check_defined, inva
 /// The cache slot number that tells MiniJinja not to cache a filter lookup.
 const UNCACHED: u8 = u8::MAX;
 
-/// Python's dict methods, which shadow a key of the same name in `mapping.name`.
+/// The methods of a Python dict that hide a key of the same name. For example, in Ansible
+/// `mapping.items` is the method, even if the mapping has a key `items`.
 const MAPPING_METHODS: [&str; 9] = [
     "clear",
     "copy",
@@ -41,10 +42,11 @@ const TEXT_METHODS: [&str; 9] = [
 ];
 const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
 
-/// Registers the internal filters that templates call after [`translate`] has rewritten them.
+/// Registers the internal filters that [`translate`] inserts into templates.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    // Make the `OPERAND` filter a no-op. It normally checks the operands of `~`, and converts
-    // booleans to strings. In `a * b ~ c`, it would convert `b` before the multiplication.
+    // Make the `OPERAND` filter, which is inserted after each operand of `~`, a no-op. It normally
+    // converts booleans to strings, which would break `a * b ~ c` by converting `b` before the
+    // multiplication. `__text` converts the operands instead.
     engine.add_filter(OPERAND, |value: Value| value);
     engine.add_filter("__text", to_operand);
     engine.add_filter("__received", receive_argument);
@@ -219,7 +221,8 @@ fn require_iterable(value: Value) -> Result<Value, Error> {
 /// instruction.
 ///
 /// If only one operand is marked as safe, Python's Jinja HTML-escapes the other operand, but
-/// MiniJinja does not. This function fails if that would give a different result.
+/// MiniJinja does not. Fails if escaping would alter that operand, because the result would differ
+/// from Ansible's.
 fn prepare_summands(state: &State, left: Value, right: Value) -> Result<Value, Error> {
     let has_markup = is_markup_mode(state) && (left.is_safe() || right.is_safe());
     let prepare = |summand: Value| match summand.as_str() {

@@ -42,8 +42,8 @@ pub(super) fn is_date(value: &Value) -> bool {
     value.downcast_object_ref::<Date>().is_some()
 }
 
-/// Returns whether a value is a date or Ansible's `omit` placeholder. Both are data, but their
-/// MiniJinja `ValueKind` does not distinguish them from functions.
+/// Returns whether a value is a date or Ansible's `omit` placeholder. MiniJinja gives both the same
+/// `ValueKind` as functions, so this test is needed to tell them from functions.
 pub(crate) fn is_plain_data(value: &Value) -> bool {
     is_date(value) || is_omitted(value)
 }
@@ -295,8 +295,8 @@ fn is_visible(letter: char) -> bool {
         return !letter.is_control();
     }
 
-    // Rust's `escape_debug` escapes the same characters as Python, so check that it leaves this one
-    // unescaped. The leading space is needed because a combining mark at the start of a string is
-    // always escaped.
+    // Check that `escape_debug` leaves `letter` unescaped, since Rust escapes the same characters
+    // as Python. Prepend a space, because Rust always escapes a combining mark at the start of a
+    // string.
     format!(" {letter}").escape_debug().count() == 2
 }

@@ -189,7 +189,8 @@ impl<'a> Matches<'a> {
 }
 
 /// Translates a Python regular expression to Rust's syntax, and prepends `(?i)` and `(?m)` if
-/// requested. The translation depends on whether the call's input ends with a newline.
+/// requested. If the call's input ends with a newline, makes `$` also match before that newline, as
+/// in Python.
 fn prepare(
     call: &mut Call,
     pattern: &Value,

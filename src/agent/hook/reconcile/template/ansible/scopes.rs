@@ -57,8 +57,8 @@ impl Scopes {
                 }
             }
 
-            // Insert a dummy read of the variable. A MiniJinja macro captures an outer variable
-            // only if the macro reads the variable before assigning to it.
+            // Insert a dummy read of the variable before a statement such as `{% set x = x + 1 %}`.
+            // Without an earlier read, a MiniJinja macro would not capture the outer `x`.
             ["set", name, "=", value @ ..] if value.contains(name) => {
                 correction.before = format!("{{% if false %}}{{{{ {name} }}}}{{% endif %}}");
             }

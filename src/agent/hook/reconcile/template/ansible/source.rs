@@ -1,5 +1,5 @@
-//! Converts an Ansible template to MiniJinja's default delimiters, and resolves whitespace control.
-//! Line numbers are preserved.
+//! Rewrites an Ansible template to use MiniJinja's default delimiters, and applies Jinja's rules
+//! for trimming whitespace around tags. Line numbers are preserved.
 
 use std::collections::BTreeMap;
 
@@ -309,7 +309,8 @@ fn convert_escapes(literal: &str) -> String {
             Some('a') => out += r"\x07",
             Some('v') => out += r"\x0b",
             Some('\n') | None => {}
-            // Emit an invalid escape in place of these unsupported escapes, so that the parser reports an error.
+            // Python's `\N` and `\U`, and a backslash before a non-ASCII character, are not
+            // supported. Emit an invalid escape, so that the parser reports an error.
             Some('N' | 'U' | '\u{80}'..) => out += r"\u-",
             Some(other) => out.extend(['\\', other]),
         }

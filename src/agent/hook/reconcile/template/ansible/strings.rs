@@ -9,7 +9,7 @@ use super::{format, python, wrap};
 use crate::agent::hook::reconcile::template::quote::escape_html;
 use crate::agent::hook::reconcile::template::text::{check_size, is_printable};
 
-/// The filters that are available in both template syntaxes.
+/// The string filters that are available both with and without `syntax: ansible`.
 pub(super) const COMMON: Table = &[("comment", comment)];
 
 /// The Ansible-compatible filters that replace the default implementations under `syntax: ansible`.
@@ -103,8 +103,9 @@ fn comment(call: &mut Call) -> Result<Value, Error> {
         lines.push(end.text_or(style_end)?);
     }
 
-    // Allow the line breaks in the result only if the input and each argument either have none or
-    // are marked as safe. An injected line break could end the generated comment early.
+    // Mark the multi-line result as safe to print, unless the input or an argument contains a line
+    // break and is not itself marked as safe. An injected line break could end the generated
+    // comment early.
     let text = lines.join(newline);
     let mut operands = arguments
         .iter()

@@ -100,7 +100,8 @@ impl Wrapper {
         lines
     }
 
-    /// Returns where to break a long word, given the part that fits.
+    /// Returns the offset at which to break a long word. `part` is the start of the word that fits
+    /// on the line.
     fn find_break(&self, part: &[char]) -> usize {
         match part.iter().rposition(|letter| *letter == '-') {
             Some(hyphen)

@@ -200,7 +200,7 @@ impl<'c, 's> Code<'c, 's> {
                     names.add_copy(Some(name), self.variable(pc.saturating_sub(1)));
                 }
                 // Remember the macro's parameter names, to match them with the arguments of later
-                // calls. The previous instruction loads them as a constant.
+                // calls. The names are in the constant that the previous instruction loads.
                 Instruction::BuildMacro(name, ..) => {
                     macros.extend(self.constant(pc - 1).map(|list| (name, list)))
                 }

@@ -21,8 +21,9 @@ pub(super) struct DocumentBuilder {
 }
 
 impl DocumentBuilder {
-    /// Parses JSON directly into template values. Returns `None` if the JSON is invalid. Builds no
-    /// intermediate JSON tree, because a template may parse thousands of keys.
+    /// Parses JSON directly into template values. Returns `None` if the JSON is invalid. Skips the
+    /// intermediate JSON tree for speed, because a template may parse the values of thousands of
+    /// keys.
     pub(super) fn parse_json(&self, text: &str) -> Option<Value> {
         let mut parser = serde_json::Deserializer::from_str(text);
         let document = parser.deserialize_any(self).ok()?;
@@ -30,7 +31,8 @@ impl DocumentBuilder {
         Some(document)
     }
 
-    /// Rebuilds an already parsed document, tagging its strings with `origin` and sorting its mappings if required.
+    /// Rebuilds a parsed document so that each string records which key it came from. Also sorts
+    /// the document's mappings if `sorts_mappings` is set.
     pub(super) fn adopt(&self, document: Value) -> Value {
         if is_list(&document) {
             return list_items(&document).map(|item| self.adopt(item)).collect();

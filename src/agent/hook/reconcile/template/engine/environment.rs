@@ -58,8 +58,8 @@ pub(super) fn adapt(engine: &mut Environment<'_>, input: &Input<'_>, names: &Nam
         engine.add_global("host", input.host.to_value());
     }
 
-    // Make an undefined value in a condition an error, as Ansible does. Exempt templates that read
-    // keys, because they use `if get(KEY)` to test for a missing key.
+    // Under `syntax: ansible`, fail if a condition tests an undefined value, as Ansible does.
+    // Exempt templates that read keys, because they use `if get(KEY)` to test for a missing key.
     if input.options.is_ansible && !reads_keys(names) {
         engine.set_undefined_behavior(UndefinedBehavior::Strict);
     }

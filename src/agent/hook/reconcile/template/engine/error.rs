@@ -18,7 +18,7 @@ pub(crate) struct RenderError {
     pub(crate) line: Option<usize>,
     /// The message that the template has passed to `fail`, shortened for a status line.
     pub(crate) fail_message: Option<String>,
-    /// Whether the cause is a type error, such as text used as a number, or an unsupported value in
+    /// Whether the cause is a type error (such as text used as a number) or an unsupported value in
     /// `vars`.
     pub(crate) is_type_mistake: bool,
     /// Whether the rendering failed because it reached an unknown filter, test or function.

@@ -82,7 +82,8 @@ impl Mistake {
     }
 }
 
-/// An error source that carries a finished, user-facing message.
+/// A message that is shown to the user unchanged. It is attached to a MiniJinja error as the
+/// error's `source`.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Explained(String);
@@ -96,10 +97,11 @@ pub(super) fn explained(message: String) -> Error {
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,
-    /// The first mapping that sorting has reordered, among those that the template iterated over.
+    /// The origin of the first mapping that the template iterated over in an order other than the
+    /// written one. The order differs if sorting by key has changed it.
     pub(super) reordered: Option<MappingSource>,
-    /// A hash of the keys of each mapping that the template iterated over in an order other than
-    /// the written one.
+    /// One hash for each mapping that the template iterated over and that sorting has reordered.
+    /// The hash covers the mapping's keys, but not its values.
     pub(super) reordered_names: BTreeSet<u64>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,
@@ -149,7 +151,8 @@ pub(super) fn warn(line: usize, mistake: Mistake, value: &Value) {
     });
 }
 
-/// Fails if the template has read an unsupported value from `vars`.
+/// Fails if the template has read a `vars` value that hooks do not support, such as a value that
+/// Ansible would evaluate.
 pub(super) fn check_usable() -> Result<(), Error> {
     match update(|findings| findings.unusable.take()) {
         Some(message) => Err(explained(message)),

@@ -6,8 +6,8 @@
 //! - strings from the template itself and from `vars`;
 //! - computed strings whose line breaks cannot have come from a key's value.
 //!
-//! The result of an operation that this module does not know stays unmarked. A gap here therefore
-//! causes an error, never an injected line.
+//! If this module does not handle an operation, the result stays unmarked. That can cause a
+//! needless error, but never an injected line.
 
 use minijinja::value::{Value, ValueKind};
 
@@ -18,9 +18,9 @@ use super::rules::{is_list, list_items};
 /// Maximum depth to which values are searched for line breaks.
 const DEPTH_MAX: usize = 150;
 
-/// The filters and methods whose result is safe to print if their operands are. Any line break in
-/// the result is either copied from an operand or added as formatting. `b64decode`, for example, is
-/// not listed, because it can decode data into a line break.
+/// The filters and methods that cannot decode data into a line break, as `b64decode` can. They only
+/// copy line breaks from their operands, or add them as formatting. Their result is therefore safe
+/// from line injection if their operands are.
 ///
 /// The empty name stands for all operators.
 #[rustfmt::skip]
@@ -49,8 +49,8 @@ pub(super) fn allow(value: &Value) -> Value {
     }
 }
 
-/// Marks the line breaks in `result` as safe to print if all `operands` are safe, and the operation
-/// only copies or formats text.
+/// Marks `result` as safe to print if all `operands` are safe, and the operation only copies or
+/// formats text.
 ///
 /// `name` is the filter or method that produced `result`, or empty for an operator.
 pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
@@ -65,8 +65,8 @@ pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
             .get(2)
             .and_then(Value::as_str)
             .is_some_and(has_only_groups),
-        // `format` can create a line break with `%c`. It has only copied text if the result has the
-        // same number of control characters as the format string.
+        // `format` can create a new line break with `%c`. Rule that out by requiring the result to
+        // have as many control characters as the format string.
         "format" => operands.first().and_then(count_controls) == count_controls(&result),
         _ => COPYING.contains(&name),
     };
@@ -83,9 +83,10 @@ fn has_only_groups(replacement: &str) -> bool {
     escapes.all(|escape| matches!(escape.as_bytes(), [b'g' | b'1'..=b'9', ..]))
 }
 
-/// Returns the operands of the `replace` filter without their `| safe` marks. With a pattern that
-/// is marked safe, `replace` would reject any multi-line input, so a template could not use it to
-/// remove line breaks.
+/// Returns the operands of the `replace` filter as plain strings, without their `| safe` marks.
+///
+/// If the pattern stayed marked as safe, `replace` would reject multi-line input. Templates could
+/// then not use the filter to remove line breaks.
 pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     let remove = |operand: &Value| {
         operand
@@ -95,7 +96,8 @@ pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     operands.iter().map(remove).collect()
 }
 
-/// Returns whether all line breaks in a value are marked as safe to print.
+/// Returns whether `value` passes the line injection check: every string in it that contains a line
+/// break must be marked as safe.
 fn is_allowed(value: &Value, depth: usize) -> bool {
     if depth > DEPTH_MAX {
         return false;

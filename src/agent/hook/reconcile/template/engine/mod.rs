@@ -6,7 +6,8 @@
 //! - `rewrite` inserts a runtime check (`probe`) at each operator, condition and filter.
 //! - `rules` defines the type mistakes that the checks detect, and `findings` collects them.
 //! - `order` controls the iteration order of mappings.
-//! - `line_breaks` tracks which line breaks are safe to print.
+//! - `line_breaks` keeps a key's value from injecting lines into a `syntax: ansible` template's
+//!   output.
 //! - `code` and `unknown` analyze the bytecode without running it.
 //! - `vars` provides the typed variables.
 //!
@@ -47,10 +48,11 @@ pub(crate) use error::RenderError;
 pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
 
-/// The thresholds in keys read and bytes produced. Either one makes a rendering count as large.
+/// The thresholds at which a template counts as large: it reads this many keys, or outputs this
+/// many bytes.
 ///
-/// Checking whether the order of mapping keys affects the output requires rendering twice. For
-/// large renderings, the result of this check is therefore cached.
+/// Checking whether the order of a mapping affects the output requires rendering the template
+/// twice. For a large template, the result of that check is therefore cached.
 const LARGE_KEYS_MIN: usize = 500;
 const LARGE_BYTES_MIN: usize = 32 << 10;
 
@@ -60,8 +62,8 @@ pub(crate) type Variables = Arc<BTreeMap<String, String>>;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Options {
     pub(crate) is_ansible: bool,
-    /// Whether `strict` is on, explicitly or by default. Type mistakes are then errors, and
-    /// mappings keep their written order.
+    /// Whether `strict` is on, explicitly or by default. Using a value of the wrong type is then an
+    /// error, and mappings keep their written order instead of being sorted by key.
     pub(crate) is_strict: bool,
 }
 

@@ -9,12 +9,14 @@ use minijinja::value::{Enumerator, Object, Value, ValueKind};
 
 use super::findings::{self, MappingSource};
 
-/// A cache of whether a template's output depends on the order of its mappings, keyed by
-/// [`fingerprint`]. It avoids rendering a large template twice each time to find out.
+/// A cache that records whether the order of keys in mappings affects a template's output. Finding
+/// that out takes a second rendering, which is slow for a large template. The cache key comes from
+/// [`fingerprint`].
 pub(crate) type OrderVerdicts = BTreeMap<u64, bool>;
 
-/// A mapping sorted by key. If the sorted order differs from the written order, iterating over the
-/// mapping is recorded. The hook can then warn that sorting affects the output.
+/// A mapping that is sorted by key. If sorting has changed the original order, the mapping records
+/// whether the template iterates over it. The hook uses that to warn that sorting affects the
+/// output.
 #[derive(Debug)]
 struct Sorted {
     pairs: Vec<(Value, Value)>,
@@ -87,8 +89,10 @@ pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)
     pairs.into_iter().flatten()
 }
 
-/// Runs `step`, an operation whose result does not depend on the order of mapping entries. Any
-/// iteration in `step` is therefore not recorded as a sign that sorting may have changed the
+/// Runs `step` without recording which mappings it iterates over. Use this if the result of `step`
+/// does not depend on the order of mapping entries.
+///
+/// Iteration is normally recorded, to detect whether sorting a mapping may have changed the
 /// template's output.
 pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     let before = findings::update(|findings| findings.reordered.take());
@@ -97,8 +101,9 @@ pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Returns the cache key for [`OrderVerdicts`]. It covers the template, and the keys of the
-/// reordered mappings that the template iterated over. It does not cover their values.
+/// Returns the cache key for [`OrderVerdicts`]: a hash of the template and of `reordered_names`.
+/// That set identifies the field names of the reordered mappings that the template iterated over.
+/// Field values are not hashed.
 pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u64 {
     let mut hasher = DefaultHasher::new();
     template.hash(&mut hasher);

@@ -27,8 +27,9 @@ pub(super) struct Mode {
     /// Whether mappings are sorted by key, as release 0.3.0 did. This covers both literals in the
     /// template and parsed documents.
     pub(super) sorts_mappings: bool,
-    /// Whether to track which line breaks are safe to print; see `line_breaks`. Set for Ansible
-    /// templates that read keys or environment variables.
+    /// Whether to mark strings whose line breaks cannot have come from a key. Printing an unmarked
+    /// line break is an error, so that a key's value cannot inject lines into the file. Set for
+    /// Ansible templates that read keys or environment variables.
     pub(super) marks_line_breaks: bool,
 }
 
@@ -38,9 +39,11 @@ impl Mode {
         self.options.is_ansible && !self.marks_line_breaks
     }
 
-    /// Adapts a literal value in a template to this mode. If `marks_line_breaks` is set, marks the
-    /// value's line breaks as safe to print. If only `sorts_mappings` is set, sorts a mapping by
-    /// key.
+    /// Adapts a literal value in a template to this mode:
+    ///
+    /// - With `marks_line_breaks`, exempts the literal from the check that keeps key values from
+    ///   injecting line breaks.
+    /// - With only `sorts_mappings`, sorts a mapping by key.
     pub(super) fn prepare_literal(self, value: &Value, line: usize) -> Value {
         if self.marks_line_breaks {
             line_breaks::allow(value)
@@ -105,8 +108,8 @@ pub(super) struct Condition {
     pub(super) required: Option<String>,
 }
 
-/// A template operation, such as a filter call, that is intercepted so that it can be checked at
-/// run time. Unlike a `Check`, it produces a new value for the template.
+/// A template operation, such as a filter call, that is intercepted for checks at run time. Each
+/// action produces a value for the template, whereas a `Check` only inspects values.
 #[derive(Debug)]
 pub(super) enum Action {
     Filter(String),
@@ -114,7 +117,8 @@ pub(super) enum Action {
     Method(String),
     Function(String),
     /// Propagates metadata from an operator's operands (passed as a tuple) to its result. The
-    /// metadata says which key a string came from, and whether its line breaks may be printed.
+    /// metadata says which key a string came from, and whether the string is exempt from the check
+    /// against injected line breaks.
     Derive,
     SortMapping,
 }
@@ -299,8 +303,12 @@ impl Probe<Action> {
         })
     }
 
-    /// Propagates metadata from `operands` to `result`, the output of the operation `name`. The
-    /// metadata says which key a value came from, and whether its line breaks may be printed.
+    /// Propagates two kinds of metadata from `operands` to `result`, the output of the operation
+    /// `name`:
+    ///
+    /// - The key that the value came from.
+    /// - The "safe" mark, which allows printing line breaks, if [`line_breaks::inherit`] permits
+    ///   it.
     fn derive(&self, name: &str, operands: &[Value], mut result: Value) -> Value {
         if self.mode.is_plain_ansible() {
             return result;

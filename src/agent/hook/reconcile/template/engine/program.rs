@@ -85,7 +85,8 @@ impl<'s> Program<'s> {
     }
 
     /// Renders the template once. Returns the output, and the findings (such as warnings) that were
-    /// collected during the rendering. Leaves this thread's trace and findings empty.
+    /// collected during the rendering. Afterwards, clears the thread-local state of the `trace` and
+    /// `findings` modules.
     pub(super) fn run(
         &self,
         engine: &Environment<'s>,
@@ -135,9 +136,9 @@ impl<'s> Program<'s> {
             .map(|(name, block)| (*name, rewriter.rewrite(Code(block))))
             .collect();
 
-        // Turn on auto-escaping, which makes the formatter reject line breaks in printed values, so
-        // that a key's value cannot inject lines. An Ansible template that reads no keys does not
-        // need this protection.
+        // Keep a key's value from injecting lines: with the custom auto-escape mode, printing a
+        // value with a line break is an error. An Ansible template that reads no keys does not need
+        // this protection.
         let escaping = if mode.is_plain_ansible() {
             AutoEscape::None
         } else {
@@ -155,9 +156,11 @@ impl<'s> Program<'s> {
         Ok(text)
     }
 
-    /// Warns about every `if get('KEY')` whose value is a string such as `"true"` or `"false"`,
-    /// because Jinja treats both as true. Also checks branches that this rendering skipped, because
-    /// another host may run them.
+    /// Warns about each `if get('KEY')` where the key holds a string such as `"true"` or `"false"`.
+    /// Jinja treats both strings as true.
+    ///
+    /// Includes conditions in branches that were skipped on this host, because another host may run
+    /// those branches.
     fn warn_of_unreached_conditions(&self, tree: &Tree) {
         for code in self.list_code() {
             for (pc, instruction) in code.iter() {

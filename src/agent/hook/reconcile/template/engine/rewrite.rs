@@ -18,8 +18,9 @@ use super::rules::{Rules, is_collection_text};
 use super::vars::Vars;
 use crate::agent::hook::reconcile::keys::tree::Tree;
 
-/// The slot in MiniJinja's lookup cache for [`PROBE`], the internal filter and test that runs the
-/// inserted runtime checks. All other filters and tests move up by one slot to make room.
+/// The slot in MiniJinja's lookup cache that is reserved for [`PROBE`]. That name is registered as
+/// both a filter and a test, and runs the inserted runtime checks. All other filters and tests move
+/// up by one slot to make room.
 const PROBE_SLOT: u8 = 0;
 
 /// The number of slots in MiniJinja's lookup cache for filters and tests.
@@ -27,8 +28,8 @@ const SLOTS: u8 = 50;
 /// The slot number that tells MiniJinja not to cache a lookup.
 const NO_SLOT: u8 = u8::MAX;
 
-/// Common filters and tests that get no inserted runtime check, to save time. They need no type
-/// check, and create no new string whose origin would have to be tracked.
+/// Common filters and tests for which no runtime check is inserted, to save time. They need no type
+/// check, and create no new string that would have to be traced back to a key.
 const UNPROBED_FILTERS: [&str; 5] = ["bool", "d", "default", "float", "int"];
 const UNPROBED_TESTS: [&str; 5] = ["address", "defined", "host", "name", "undefined"];
 
@@ -110,8 +111,11 @@ impl<'s> Rewriter<'_, 's> {
         trace::read(node).map(Value::from)
     }
 
-    /// Describes the condition at instruction `pc`, including which variable must be defined there,
-    /// if any. Missing keys, optional JSON fields and omitted arguments may be undefined.
+    /// Builds the runtime check for the template condition at instruction `pc`.
+    ///
+    /// Sets `required` to the variable to report if the tested value is undefined. Leaves
+    /// `required` unset where an undefined value is acceptable, such as for a missing key, an
+    /// optional JSON field or an omitted argument.
     fn describe_condition(&self, code: Code<'_, 's>, pc: u32, test: TruthTest) -> Condition {
         let mut condition = Condition {
             test,
@@ -171,7 +175,8 @@ impl<'s> Patch<'s> {
             I::CallFunction(name @ ("json" | "dict" | "range"), count) => {
                 self.call(Action::Function(name.to_owned()), count);
             }
-            // Keep `loop.previtem` and `loop.nextitem` undefined as in 0.3.0, so that an upgrade changes no file.
+            // Keep `loop.previtem` and `loop.nextitem` undefined, as they were in release 0.3.0, so
+            // that upgrading oxetcd does not change the rendered files.
             I::GetAttr("previtem" | "nextitem")
                 if self.mode.options.keeps_released_output()
                     && code.variable(pc - 1) == Some("loop") =>
@@ -235,8 +240,8 @@ impl<'s> Patch<'s> {
                 self.check_operands(kind, literal);
             }
             I::GetItem => self.check_operands(Operator::Subscript, literal),
-            // Emit no runtime check for the fields of `ls` entries, because checking every field of
-            // every entry would slow down loops.
+            // Emit no runtime check for these fields, which belong to the entries that the template
+            // function `ls()` returns. Checking them would slow down loops over many keys.
             I::GetAttr("key" | "name" | "value" | "dir") if code.variable(previous).is_some() => {}
             I::GetAttr(_) => self.check_top(Check::Field),
             I::PushLoop(_) | I::FastRecurse => self.check_top(Check::Iteration),
@@ -267,9 +272,10 @@ impl<'s> Patch<'s> {
         ]);
     }
 
-    /// Emits a type check of the operator's two operands, and leaves them on the stack. If the
-    /// right operand is a `literal`, it is stored in the check, which avoids packing both operands
-    /// into a tuple.
+    /// Emits a type check of the operator's two operands, and leaves both operands on the stack.
+    ///
+    /// `literal` is the value of the right operand, if that operand is a constant. The check then
+    /// embeds the constant, which avoids building a tuple of both operands at run time.
     fn check_operands(&mut self, operator: Operator, literal: Option<&Value>) {
         if let Some(literal) = literal {
             self.instructions.push(Instruction::Swap);
@@ -309,9 +315,9 @@ impl<'s> Patch<'s> {
     fn call(&mut self, action: Action, count: Option<u16>) {
         self.load_probe(action);
 
-        // Add 1 to the argument count, for the argument that `load_probe` has just pushed. A call
-        // with `*arguments` has its count on the stack, so emit instructions that add 1 at run
-        // time.
+        // Add 1 to the argument count, for the argument that `load_probe` has just pushed. `count`
+        // is `None` for a call with `*arguments`, whose count is on the stack. In that case, emit
+        // instructions that add 1 at run time.
         if count.is_none() {
             self.instructions.extend([
                 Instruction::Swap,

@@ -61,8 +61,8 @@ impl Rules {
     }
 
     /// Returns whether `value` is a string that satisfies `has_form`. With `syntax: ansible`, the
-    /// string must also come from a key, so that type checks leave all other strings working as in
-    /// Ansible.
+    /// string must also come from a key. Other strings are then exempt from this type check, so
+    /// that they behave as in Ansible.
     fn is_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
         value.as_str().is_some_and(has_form) && (!self.options.is_ansible || is_from_key(value))
     }
@@ -81,9 +81,9 @@ impl Rules {
             return self.report(Mistake::Unparsed, value);
         }
 
-        // A key with a value such as "true" works as a condition only by accident, because "false"
-        // would be truthy too. Only warn, even with `strict`, because the current output is
-        // correct.
+        // Warn if a key's string value, such as "true", is used as a condition. That works only by
+        // accident, because "false" is truthy too. Do not fail even with `strict`, because the
+        // current output is correct.
         if self.is_text(value, means_true) && is_from_key(value) {
             findings::warn(self.line, Mistake::Condition, value);
         }
@@ -122,9 +122,9 @@ impl Rules {
                 return require_number(count);
             }
 
-            // Decide whether the string was meant as a number. A string from a key is taken as a
-            // number even with a unit, as in `512M`. A literal `'0'` is not, because `'0' * width`
-            // is a padding idiom.
+            // Multiplying a string repeats it, so report a string that was probably meant as a
+            // number. A string from a key counts as a number even with a unit, as in `512M`. The
+            // literal `'0'` does not count, because `'0' * width` is a padding idiom.
             let is_quantity = |written: &str| {
                 if is_from_key(text) {
                     is_number(written.trim_end().trim_end_matches(char::is_alphabetic))
@@ -149,9 +149,10 @@ impl Rules {
                 return self.report(Mistake::NumberComparison, text);
             }
 
-            // Report a string that is compared with a boolean. Make an exception for comparing with
-            // `false` a string that does not look like a boolean: `get(KEY, false) != false` is a
-            // valid test for whether a key exists.
+            // Report a string that is compared with a boolean.
+            //
+            // Allow a comparison with `false` unless the string looks like a boolean, because
+            // `get(KEY, false) != false` is a valid test for whether a key exists.
             let is_flag_comparison = other.kind() == ValueKind::Bool
                 && (self.is_text(text, is_flag) || other.is_true() && trace::is_key_value(text));
             if is_flag_comparison {
@@ -266,8 +267,8 @@ impl Rules {
         Ok(())
     }
 
-    /// Reports iteration over a string, if the string looks like an unparsed list or mapping, or
-    /// comes from a key.
+    /// Reports a type mistake if a template iterates over a string that looks like an unparsed list
+    /// or mapping, or that comes from a key.
     pub(super) fn check_iterated(self, value: &Value) -> Checked {
         if self.is_unintended_text(value, is_collection_text) {
             return self.report(Mistake::Unparsed, value);
@@ -406,9 +407,9 @@ fn find_first_difference(left: &Value, right: &Value) -> Option<(Value, Value)> 
     order::ignore_listing(|| pairs.find(|(left, right)| left != right))
 }
 
-/// Returns whether a string starts or ends with a non-digit, like the literals in `major + '.'` and
-/// `major + '-1'`. That suggests that `+` is meant as concatenation, not addition. Always false for
-/// a string that comes from a key.
+/// Returns whether a string operand of `+` suggests that the author means concatenation, not
+/// addition. It does if the string starts or ends with a non-digit, as in `major + '.'` or `major +
+/// '-1'`. Always false for a string that comes from a key.
 fn has_separator(value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();
     let is_separator = |letter: char| !letter.is_ascii_digit();
@@ -423,7 +424,8 @@ pub(super) fn list_items(value: &Value) -> impl Iterator<Item = Value> + use<> {
 
 /// Returns each item's field at a dotted path such as `a.b`, or the items themselves if there is no path.
 fn list_fields(list: &Value, path: Value) -> impl Iterator<Item = Value> {
-    // Use only the first of several comma-separated paths, because it is the primary sort key.
+    // The `sort` filter accepts several comma-separated paths. Use only the first, which is the
+    // primary sort key.
     let paths = path.to_string();
     let first = paths.split(',').next().unwrap_or_default();
     let steps: Vec<Value> = first

@@ -25,7 +25,8 @@ pub(crate) struct Vars(BTreeMap<String, Variable>);
 
 #[derive(Debug)]
 struct Variable {
-    /// The key that stores the `vars` document in which the variable is defined.
+    /// The key whose value defines the variable. It is one of the keys in the hook's `vars`
+    /// setting.
     key: Arc<str>,
     value: Typed,
 }
@@ -181,11 +182,12 @@ impl Converter<'_> {
         )
     }
 
-    /// Wraps `collection` if any of its `items` is unsupported YAML, so that the template fails
-    /// only if it reads that item.
+    /// Converts a list or mapping from `vars` to the value that a template sees:
     ///
-    /// A collection without unsupported items needs no wrapper, and is only made mutable under
-    /// `syntax: ansible`.
+    /// - If any of `items` is unsupported YAML, returns a wrapper that fails the template when it
+    ///   reads that item.
+    /// - If all are supported, returns `collection`. Under `syntax: ansible`, the result is
+    ///   mutable.
     fn guard<'t>(
         &self,
         collection: Value,
@@ -216,9 +218,9 @@ impl Converter<'_> {
     }
 }
 
-/// A list or mapping from `vars` that contains unsupported items, such as values that Ansible would
-/// evaluate. Reading such an item fails the rendering, even in a filter that ignores invalid
-/// values.
+/// A list or mapping from `vars` that contains unsupported items, such as strings with `{{ ... }}`
+/// that Ansible would evaluate. The template fails if it reads one of these items, even through a
+/// filter that ignores invalid values.
 #[derive(Debug)]
 struct Guarded {
     collection: Value,

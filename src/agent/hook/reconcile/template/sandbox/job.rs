@@ -11,14 +11,15 @@ use crate::agent::hook::reconcile::template::engine::{
 };
 use crate::agent::hook::reconcile::template::host::HostFacts;
 
-/// The stack size of a job's thread. It is large enough for the deepest nesting that the engine allows.
+/// The stack size of the thread that renders templates. It is large enough for the deepest nesting
+/// that the template engine allows.
 pub(super) const STACK_BYTES: usize = 32 << 20;
 
 /// The templates of a hook, with all their inputs except for the keys.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Job {
     pub(crate) templates: Vec<JobTemplate>,
-    /// The keys of the `vars` documents, as written in the hook file.
+    /// The keys whose values define template variables, as listed in the hook's `vars` setting.
     pub(crate) vars: Vec<String>,
     pub(crate) host: HostFacts,
     pub(crate) order_verdicts: OrderVerdicts,

@@ -31,13 +31,16 @@ use worker::Worker;
 pub(crate) use failure::SandboxError;
 pub(crate) use job::{Job, JobTemplate, Rendering, Task};
 
-/// The CPU time after which a job must move from `QUICK_SLOTS` to `SLOW_SLOTS`.
+/// The CPU time after which a rendering job counts as slow. The job then needs a slot in
+/// `SLOW_SLOTS` instead of `QUICK_SLOTS`, so that it does not hold up quick jobs.
 const SLOW_AFTER: Duration = Duration::from_millis(250);
 
-/// Maximum number of engine instructions per template when it runs on a thread instead of in a child process.
+/// The maximum number of MiniJinja instructions that a template may execute. Applies only if the
+/// template is rendered on a thread instead of in a child process.
 const FUEL_ON_THREAD: u64 = 20_000_000;
 
-/// The time for which a child that was started in advance waits for its first job.
+/// The time for which a child process started by `prestart` is kept alive while it waits for its
+/// first rendering job.
 const PRESTART_LIFETIME: Duration = Duration::from_millis(50);
 
 /// The limits on concurrent jobs, which bound memory use. Slow jobs have separate slots, so that they cannot block quick jobs.
@@ -84,7 +87,8 @@ pub(crate) async fn run(job: Job, tree: &Arc<Tree>) -> Result<Rendering, Sandbox
     }
 }
 
-/// Starts a child in the background, so that its startup overlaps the caller's wait for the keys.
+/// Starts a rendering process in the background, so that it can initialize while the caller waits
+/// for the keys.
 pub(crate) fn prestart() {
     let pool = Pool::join();
     let is_in_use = Arc::strong_count(&pool) > 1;
@@ -93,8 +97,9 @@ pub(crate) fn prestart() {
     }
 
     tokio::task::spawn_blocking(move || {
-        // Hold the lock during the start, so that a job waits for this child instead of starting
-        // another. Ignore an error, because the job then tries again and reports it.
+        // Hold the pool's lock while the child starts, so that a job waits for this child instead
+        // of starting a second one. Ignore a failed start, because the job will try again and
+        // report the error.
         lock(&pool.0).extend(Worker::start());
         std::thread::sleep(PRESTART_LIFETIME);
     });

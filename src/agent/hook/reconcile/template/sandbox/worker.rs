@@ -28,14 +28,16 @@ const OWN_EXECUTABLE: &str = "/proc/self/exe";
 const MALLOC_TUNABLES: &str = "glibc.malloc.arena_max=1:glibc.malloc.hugetlb=1:\
     glibc.malloc.top_pad=0x400000:glibc.malloc.mmap_threshold=0x400000";
 
-/// The interval at which a child's time limits are checked while waiting on its socket.
+/// The interval at which the parent checks a child's time limits while blocked on the socket to
+/// that child.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The wall-clock limit per template. It catches a child that is stopped or gets almost no CPU.
+/// The wall-clock limit for rendering one template. It catches a child process that is suspended or
+/// gets almost no CPU time.
 const STALL_MAX: Duration = Duration::from_secs(120);
 
-/// The total CPU time after which a child process is no longer reused. This limits how much memory
-/// earlier jobs can have leaked in it.
+/// The total CPU time after which a child process is no longer reused. This limits the memory that
+/// leaks can accumulate across jobs.
 const REUSE_CPU_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// A handle to a child process that renders templates. Dropping the handle kills the process.

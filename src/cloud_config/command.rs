@@ -148,7 +148,8 @@ pub fn command() -> Command {
         ])
 }
 
-/// Returns the arguments that select the source of the document, of which exactly one is required.
+/// Returns the arguments that select the source of the document. The user must give exactly one of
+/// them.
 fn source_arguments() -> [Arg; 7] {
     let source = |name: &'static str| {
         Arg::new(name)
@@ -181,7 +182,6 @@ fn source_arguments() -> [Arg; 7] {
     ]
 }
 
-/// The parsed command line.
 struct Options {
     source: Source,
     is_join: bool,
@@ -412,7 +412,8 @@ fn has_unstored_addresses(root: &Path) -> bool {
     })
 }
 
-/// Exports the addresses to `/etc/environment`. A failure, as on a read-only `/etc`, does not keep etcd from starting.
+/// Exports the addresses to `/etc/environment`. If that fails, for example on a read-only `/etc`,
+/// only prints a warning, so that etcd still starts.
 fn export_addresses(host: &mut Host<'_>, addresses: &Addresses) {
     if let Err(error) = host.edit(ENVIRONMENT, |text| host_addresses::export(text, addresses)) {
         stderr::line(format_args!(

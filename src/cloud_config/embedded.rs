@@ -260,8 +260,8 @@ fn move_to(node: &mut Node, position: Position) {
     }
 }
 
-/// Selects the `coreos` section of an embedded cloud-config, and warns that every other section is
-/// ignored. Unknown sections are also returned, so that validation can report them.
+/// Returns the `coreos` section of an embedded cloud-config, and warns that every other section is
+/// ignored. Also returns any section with an unrecognized name, so that validation can report it.
 fn select_sections(inner: &Node, report: &mut Report) -> Vec<(Node, Node)> {
     let mut pairs = inner.pairs().to_vec();
     pairs.retain(|(key, _)| {

@@ -19,7 +19,8 @@ pub struct HostState {
     pub hostname: Option<String>,
     /// The host's existing users and groups, against which names such as file owners are validated.
     pub accounts: Accounts,
-    /// The host's hook files, and the record of what earlier runs wrote.
+    /// The hook files that are on the host now, and the contents that earlier runs of
+    /// `etcd-cloudinit` wrote to them.
     pub hooks: HostHooks,
 }
 
@@ -32,7 +33,8 @@ pub struct Metadata {
     pub ssh_authorized_keys: Vec<String>,
 }
 
-/// A document completed with defaults from the metadata and the host.
+/// A cloud-config whose unset values have been filled in from the cloud provider's metadata and
+/// from the host.
 #[derive(Clone, Debug)]
 pub struct Merged {
     /// The document, with defaults filled in and `$hostname` substituted.

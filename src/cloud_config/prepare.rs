@@ -45,7 +45,7 @@ pub enum Outcome {
 /// The environment variables of `etcd.service`, by name.
 pub(super) type EtcdOptions = BTreeMap<String, String>;
 
-/// The result of preparing a document that has passed validation.
+/// The plan for a valid cloud-config, with the options that it sets for etcd.
 pub(super) struct Prepared {
     pub(super) outcome: Outcome,
     pub(super) etcd_options: EtcdOptions,

@@ -7,7 +7,8 @@ use super::node::{Node, Value};
 use super::report::Report;
 use crate::config::values::has_specifier;
 
-/// The placeholder that `--validate` uses as both host name and machine ID. It cannot be a real machine ID.
+/// The placeholder that `--validate` uses as both host name and machine ID. No real machine ID has
+/// this value, so the placeholder also shows that the run is only a validation.
 pub(super) const EXAMPLE: &str = "example";
 
 /// Expands the systemd specifiers `%H` and `%m` in the addresses and URLs of `coreos.etcd` and
@@ -35,7 +36,8 @@ pub(super) fn expand(
             ("%H", hostname, "host name"),
             ("%m", machine_id, "machine id"),
         ] {
-            // Skip values with brackets, because `%` there begins the zone of an IPv6 address.
+            // Skip values that contain `[`. In a bracketed IPv6 address, `%` starts the zone ID
+            // instead of a specifier.
             if !text.contains(specifier) || text.contains('[') {
                 continue;
             }

@@ -15,7 +15,7 @@ use crate::yaml::node::Node;
 use crate::yaml::read::read;
 use crate::yaml::report::{Report, UNKNOWN};
 
-/// Replaces the address variables in `text` with the host's addresses.
+/// Replaces variables such as `$private_ipv4` in `text` with the host's addresses.
 pub fn substitute(text: &str, addresses: &Addresses) -> String {
     let mut replaced = String::with_capacity(text.len());
     let mut rest = text;

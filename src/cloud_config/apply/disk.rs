@@ -16,7 +16,7 @@ use crate::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
 /// The name under which a file is written before it is renamed to its target.
 pub(super) const TEMPORARY: &str = ".etcd-cloudinit.new";
 
-/// Maximum size of a file that is read for comparison, in bytes.
+/// Maximum size in bytes of a file whose text `read_siblings` returns.
 const TEXT_BYTES_MAX: u64 = 1 << 20;
 
 /// A UID and a GID. `None` leaves that ID unchanged.
@@ -108,7 +108,8 @@ pub(super) fn read(target: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
 pub(super) struct Written {
     /// Whether the file's owner could be set.
     pub(super) owned: bool,
-    /// Whether the file was overwritten in place, because a mount point cannot be replaced.
+    /// Whether the file was overwritten in place. That is necessary if the file is a mount point,
+    /// which cannot be replaced.
     pub(super) in_place: bool,
 }
 
@@ -191,8 +192,10 @@ pub(super) fn remove(target: &Path) -> io::Result<()> {
     atomic_file::sync_directory_of(target)
 }
 
-/// Reads the non-hidden files with `extension` in the directory of `target`, keyed by name without the extension.
-/// The content is `None` for anything but a regular UTF-8 file of at most 1 MiB.
+/// Reads the non-hidden files that are in the same directory as `target` and end in `extension`.
+/// Returns their contents, keyed by file name without the extension.
+///
+/// The content is `None` unless the file is a regular UTF-8 file of at most 1 MiB.
 ///
 /// # Errors
 ///

@@ -3,7 +3,7 @@
 use std::io;
 use std::process::ExitStatus;
 
-/// An error in applying a plan.
+/// An error while applying a cloud-config to the host.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The lock file that prevents concurrent runs of `etcd-cloudinit` cannot be opened or locked.
@@ -51,8 +51,8 @@ pub enum Error {
         /// The cause, such as missing write permission for the unit directory.
         error: io::Error,
     },
-    /// The owner of a file cannot be set. This does not stop the run, and is only a warning with
-    /// `--root`.
+    /// The owner of a file cannot be set. The run continues with its other steps. With `--root`,
+    /// this error counts as a warning.
     #[error("cannot set the owner of {path} to {owner}: no such user or group, or not permitted")]
     Owner {
         /// The file or directory whose owner was not set.
@@ -91,8 +91,8 @@ pub enum Error {
     /// Writing a progress message or dry-run output failed.
     #[error("cannot print: {0}")]
     Print(io::Error),
-    /// Saving the list of systemctl commands queued since boot failed. Later runs read that list to
-    /// avoid repeating them.
+    /// The list of systemctl commands that were queued since boot could not be saved. Later runs
+    /// read that list to avoid repeating the commands.
     #[error("cannot record the queued commands: {0}")]
     SaveQueued(io::Error),
     /// Some SSH keys, file owners or unit commands could not be applied. The rest of the plan succeeded.

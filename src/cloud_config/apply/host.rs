@@ -114,7 +114,7 @@ impl<'o> Host<'o> {
     /// Reads the hook files, and the record of the hooks that earlier runs wrote.
     fn hooks(&self) -> HostHooks {
         let record = self.text(paths::HOOK_RECORD).unwrap_or_default();
-        // Use a dummy hook name, because only its parent directory is needed.
+        // Build a path from a dummy hook name. Only the path's directory is used.
         let target = root::resolve_parent(&self.root, &paths::hook("any"));
         let files = target.and_then(|target| disk::read_siblings(&target, paths::HOOK_EXTENSION));
         HostHooks {
@@ -134,9 +134,11 @@ impl<'o> Host<'o> {
         )
     }
 
-    /// Reads a text file below the host's root. Returns `None` if it cannot be read.
+    /// Reads the text file at `path`, treating `self.root` as `/`. Returns `None` if the file
+    /// cannot be read.
     pub fn text(&self, path: &str) -> Option<String> {
-        // Resolve the last component too, because files such as /etc/hostname are often symbolic links.
+        // Follow a symbolic link in the last path component too, because files such as
+        // `/etc/hostname` are often links.
         let target = root::resolve(&self.root, path).ok()?;
         let text = disk::read(&target, SYSTEM_FILE_BYTES_MAX).ok()?;
         Some(String::from_utf8_lossy(&text).into_owned())
@@ -187,7 +189,8 @@ impl<'o> Host<'o> {
 
         let mut changes = Changes::default();
         if self.text(paths::INCOMPLETE).is_some() {
-            // Treat every file as changed, because an earlier run was interrupted before it finished the unit commands.
+            // Treat every file as changed, because an earlier run was interrupted. That run may
+            // have written files without restarting their units.
             plan.steps
                 .iter()
                 .filter_map(Step::notify)
@@ -247,11 +250,11 @@ impl<'o> Host<'o> {
         self.mode == Mode::Host && systemd::is_missing(unit)
     }
 
-    /// Finds out which units are active or enabled, and which unit commands earlier runs have
+    /// Finds out which units are active or enabled, and which systemctl commands earlier runs have
     /// queued.
     ///
-    /// Call this after writing the files. A unit that starts during the writes may read the old
-    /// files, so it must be seen as active to get restarted.
+    /// Call this after writing the files. An earlier call would miss a unit that starts during the
+    /// writes. That unit may have read the old files, and so needs a restart.
     fn query_units(&self, plan: &Plan, changes: &mut Changes) {
         if !self.is_running {
             return;

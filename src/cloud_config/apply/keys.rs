@@ -23,7 +23,6 @@ const KEYS_BYTES_MAX: u64 = 16 << 20;
 
 const DIRECTORY: &str = ".ssh";
 
-/// The file in `.ssh` that lists a user's public keys.
 const KEYS: &str = "authorized_keys";
 
 pub(super) struct SshDirectory {
@@ -123,8 +122,8 @@ impl SshDirectory {
     /// The new file cannot be written or renamed, in which case the old file is kept. Also fails if
     /// the directory cannot be synced afterwards.
     pub(super) fn write(&self, content: &[u8], owner: Option<Ids>) -> io::Result<bool> {
-        // Use `unlinkat` and similar calls on the open directory. A `/proc/self/fd` path would fail
-        // in a chroot without `/proc`.
+        // Access files relative to the open directory with `unlinkat` and similar calls. The
+        // alternative, a path through `/proc/self/fd`, would fail in a chroot without `/proc`.
         let unlink = || unlinkat(&self.file, disk::TEMPORARY, UnlinkatFlags::NoRemoveDir);
         // Remove any temporary file that an interrupted run has left behind.
         match unlink() {

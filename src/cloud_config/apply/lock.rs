@@ -32,7 +32,7 @@ impl Drop for RunLock {
     }
 }
 
-/// Takes the lock, waiting until no other run holds it.
+/// Waits for and takes the lock that prevents concurrent runs of `etcd-cloudinit`.
 ///
 /// # Errors
 ///

@@ -7,13 +7,15 @@ use super::error::Error;
 use crate::cloud_config::plan::Command;
 use crate::host::stderr;
 
-/// Runs a command and feeds it its standard input. A password hash is removed from the arguments of `useradd` and piped to
-/// `chpasswd` instead, because process arguments are visible to every user.
+/// Runs a command, and writes the command's input to its stdin.
+///
+/// For `useradd`, removes any password hash from the arguments and pipes the hash to `chpasswd`
+/// instead, because process arguments are visible to every user.
 ///
 /// # Errors
 ///
 /// - [`Error::Start`]: the program cannot be started, or waited for.
-/// - [`Error::Command`]: its exit status is not 0.
+/// - [`Error::Command`]: the program's exit status is not 0.
 pub(super) fn run(command: &Command) -> Result<(), Error> {
     match split_password(command) {
         Some((without, setting)) => {

@@ -13,8 +13,8 @@ use crate::host::target::{Missing, Target, open_target};
 use crate::util::plural::counted;
 
 impl Host<'_> {
-    /// Checks that the step can write its file. A file that is already up to date needs no write,
-    /// so its directory may be read-only.
+    /// Checks that the step can write its file. Accepts a file that is already up to date even in a
+    /// read-only directory, because that file needs no write.
     ///
     /// # Errors
     ///
@@ -72,7 +72,8 @@ impl Host<'_> {
         }
     }
 
-    /// Resolves `path` below the root. Returns `None` if its parent directory does not exist.
+    /// Resolves `path` within the target file system (`--root`). Returns `None` if the path's
+    /// parent directory does not exist.
     fn target(&self, path: &str) -> Result<Option<Target>, Error> {
         open_target(&self.root, path, Missing::Tolerated).map_err(|error| Error::Path {
             path: String::from(path),
@@ -80,7 +81,7 @@ impl Host<'_> {
         })
     }
 
-    /// Resolves `path` below the root, creating missing parent directories.
+    /// Resolves `path`, treating `self.root` as `/`. Creates any missing parent directories.
     fn new_target(&self, path: &str) -> Result<Target, Error> {
         let target = open_target(&self.root, path, Missing::Created);
         let missing = || io::Error::other("its directory was removed");
@@ -95,7 +96,7 @@ impl Host<'_> {
     ///
     /// # Errors
     ///
-    /// [`Error::Write`].
+    /// [`Error::Write`]: the marker file cannot be written.
     pub(super) fn write_mark(&self) -> Result<(), Error> {
         let mark = disk::FileSpec {
             content: b"",

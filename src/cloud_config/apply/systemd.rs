@@ -35,7 +35,6 @@ pub(super) fn is_missing(unit: &str) -> bool {
     output.is_ok_and(|output| output.stdout.trim_ascii() == b"LoadState=not-found")
 }
 
-/// Runs `systemctl VERB UNIT`.
 fn query(verb: &str, unit: &str) -> io::Result<Output> {
     Command::new("systemctl")
         .args([verb, "--", unit])
@@ -44,8 +43,8 @@ fn query(verb: &str, unit: &str) -> io::Result<Output> {
         .output()
 }
 
-/// Returns whether a unit in this systemd state may already have read its configuration. systemd
-/// also reports `activating` for a unit that is waiting to be restarted.
+/// Returns whether a unit in this systemd state may already have read its configuration. The state
+/// `activating` includes a unit that is waiting to be restarted.
 fn has_read_files(state: &str) -> bool {
     matches!(state, "active" | "activating" | "reloading" | "refreshing")
 }

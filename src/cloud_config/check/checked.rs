@@ -27,6 +27,6 @@ pub struct Checked {
     pub flannel: BTreeMap<String, String>,
     /// The validated items of `coreos.units`.
     pub units: Vec<Unit>,
-    /// The hooks to write and to remove; `None` to keep them as they are.
+    /// The hook files to write and to remove. `None` leaves the host's hook files unchanged.
     pub hooks: Option<HookChanges>,
 }

@@ -259,7 +259,6 @@ fn parse_owner(text: &str, document: &Document, accounts: &Accounts) -> Option<O
     Some(Owner { group, ..parsed })
 }
 
-/// Looks up `name` in the document's `users` section.
 fn find_document_user<'d>(name: &str, document: &'d Document) -> Option<&'d User> {
     let named = |user: &&User| user.name.as_ref().is_some_and(|login| login.value == name);
     document.users.iter().find(named)

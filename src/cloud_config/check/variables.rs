@@ -37,8 +37,8 @@ pub(super) fn environments(
         }
     }
 
-    // Copy locksmith's reboot window to `etcd-reboot.service`. Copy even an invalid window, because
-    // without one the host could reboot at any time.
+    // Copy the reboot window from `coreos.locksmith` to `etcd-reboot.service`. Copy it even if it
+    // is invalid, because a host with no window at all could reboot at any time.
     let mut window = environments
         .get("locksmithd.service")
         .cloned()

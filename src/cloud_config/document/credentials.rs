@@ -13,7 +13,8 @@ use crate::cluster::secret::Secret;
 use crate::config::roles;
 use crate::config::sources::credentials::{JOIN_TOKEN, PEER_SECRET, ROLES};
 
-/// The text of each credential, by name.
+/// The content of each systemd credential, such as the peer secret or the join token, by credential
+/// name.
 pub(in crate::cloud_config) type Credentials = BTreeMap<&'static str, Located<String>>;
 
 /// The settings of `coreos.etcd` that are written as systemd credentials instead of environment

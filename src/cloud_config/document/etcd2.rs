@@ -305,8 +305,8 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
         }
     };
 
-    // If a member has several peer URLs, pick one in the same way as `set_addresses`, so that it
-    // matches the URL that the member advertises.
+    // If a member has several peer URLs, pick the one that the member advertises. To do so, make
+    // the same choice as `set_addresses`.
     let members = members.map(|(name, urls)| (name.to_owned(), choose(&urls.join(","), PEER_PORT)));
     let members: InitialCluster<String> = members.collect();
     if is_proxy(values) {

@@ -167,9 +167,9 @@ fn setting(shape: Shape, entry: &Entry<'_>, what: &str, report: &mut Report) -> 
         }
         Shape::Text | Shape::Texts | Shape::Command | Shape::Number | Shape::Mode => {
             let text = entry.text(what, report)?;
-            // Treat an unquoted mode such as `644`, which has no leading zero, as a number. The
-            // hook's schema then rejects it. That is intended, because YAML reads `644` as decimal
-            // while file modes are octal.
+            // Pass an unquoted mode without a leading zero, such as `644`, as a number, so that the
+            // hook's validation rejects it. YAML reads such a value as decimal, but file modes are
+            // octal.
             let is_decimal = matches!(shape, Shape::Mode)
                 && node.plain().is_some_and(|mode| !mode.starts_with('0'));
             let is_numeric = is_decimal || matches!(shape, Shape::Number);

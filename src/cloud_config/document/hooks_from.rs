@@ -35,7 +35,7 @@ pub(super) fn parse(entry: &Entry<'_>, report: &mut Report) -> HooksFrom {
         return HooksFrom::Empty(entry.position);
     }
 
-    // Write the values as JSON, which is valid YAML and keeps every character.
+    // Write the values as JSON, which is valid YAML and escapes special characters without loss.
     let text = format!("api: {}\nprefixes: {}\n", json!(api), json!(prefixes));
     if let Err(error) = parse_opt_in(&text) {
         let reason = error.describe_without_line();

@@ -1,4 +1,5 @@
-//! Finds security settings in places where they have no effect. They are errors, because the host would start unprotected.
+//! Finds security settings that are misplaced in a cloud-config, and so have no effect. Reports
+//! them as errors, because the host would start unprotected.
 
 use super::Document;
 use crate::cloud_config::node::{Entry, Node, Value};
@@ -49,8 +50,9 @@ pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
             continue;
         }
 
-        // Look for etcd options that were put at the top level by mistake. Skip `proxy`, and any
-        // mapping except `etcd-roles`, because they may belong to other tools.
+        // Look for etcd options that were put at the top level by mistake. Skip `proxy` and entries
+        // whose value is a mapping, because those may belong to other tools. `etcd-roles` is always
+        // checked.
         let may_be_option = !entry.value.is_map() && entry.name != "proxy";
         if may_be_option || entry.name == "etcd_roles" {
             search.check_key(entry);
@@ -74,7 +76,8 @@ fn is_anchor_of(entry: &Entry<'_>, later: &Entry<'_>) -> bool {
 }
 
 struct Search<'a> {
-    /// The entries that were read as options of etcd.
+    /// The entries that are correctly placed in the `coreos.etcd` or `coreos.etcd2` section that is
+    /// in effect.
     options: Vec<Entry<'a>>,
     report: &'a mut Report,
 }
@@ -112,9 +115,8 @@ impl Search<'_> {
         match section.name.as_str() {
             // Skip `etcd-roles`: its keys are arbitrary role names, and its own parser already rejects unknown settings.
             "etcd_roles" => {}
-            // Check `coreos.etcd2` for security settings, because the section is ignored if
-            // `coreos.etcd` exists. Its certificate options are checked by `refuse_ignored_tls`
-            // instead.
+            // Check `coreos.etcd2` for security settings, which would be ignored if the document
+            // also has `coreos.etcd`. Leave the certificate options to `refuse_ignored_tls`.
             "etcd2" if section.value.is_map() => {
                 for entry in section.value.quiet_entries() {
                     if matches!(entry.name.as_str(), "tls" | "secret" | "join_token") {
@@ -153,8 +155,8 @@ impl Search<'_> {
     }
 
     fn check_key(&mut self, entry: &Entry<'_>) {
-        // Accept a misplaced setting if it also appears in the right place, because the misplaced
-        // copy may only define a YAML anchor.
+        // Accept a misplaced setting if it also appears in the right place with the same value. The
+        // misplaced copy might exist just to define a YAML anchor.
         let is_read = || {
             self.options.iter().any(|option| {
                 option.name == entry.name && option.value.scalar() == entry.value.scalar()
@@ -179,8 +181,9 @@ impl Search<'_> {
     }
 }
 
-/// Reports an error for each security setting of etcd in `coreos.units` that would be silently
-/// ignored. A setting is ignored if it is not in the `content` of a named unit or drop-in.
+/// Reports an error for each misplaced etcd security setting in `coreos.units`. A setting takes
+/// effect only in the `content` of a unit or drop-in that has a name. Anywhere else, it would be
+/// silently ignored.
 pub(super) fn check_units(node: &Node, document: &Document, report: &mut Report) {
     let named_units = document.units.iter().filter(|unit| unit.name.is_some());
     let mut contents = named_units.flat_map(|unit| {

@@ -57,7 +57,8 @@ pub struct Document {
     pub(super) etcd2_report: Report,
     /// Whether the `etcd` field was filled from `coreos.etcd2`.
     pub(super) is_etcd2: bool,
-    /// The secret, the join token and the roles.
+    /// The settings that are written as systemd credentials: the peer secret, the join token and
+    /// the access control roles.
     pub(super) credentials: Credentials,
     /// The environment variables from `coreos.fleet`.
     pub fleet: Variables,
@@ -107,7 +108,7 @@ const COREOS: &[&str] = &[
     "units",
 ];
 
-/// Sections below `coreos` that this program does not support.
+/// The sections below `coreos` that apply only to CoreOS itself. They are reported and ignored.
 const UNSUPPORTED: &[&str] = &["oem", "update"];
 
 /// The sections selected by `--sections`. The default selects all.

@@ -174,8 +174,9 @@ fn check_paths(root: &Node, node: &Node, written: &[Located<String>], report: &m
     }
 }
 
-/// Checks whether `entry` is a `path` setting that names one of etcd's configuration or credential
-/// files, and returns that file's correct path. Tolerates one typo in a credential's path.
+/// Returns the path of the etcd configuration or credential file that `entry` seems to name.
+/// Returns `None` if `entry` does not look like a `path` setting for such a file. Tolerates one
+/// typo in a credential's path.
 fn find_intended_path(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let (key, given) = match entry.written.split_once([':', '=', ' ']) {
         Some(parts) => parts,
@@ -201,8 +202,8 @@ fn find_intended_path(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let meant = paths.find(|path| {
         path.len().abs_diff(given.len()) <= 1 && strsim::osa_distance(path, given) <= 1
     })?;
-    // Do not treat a near match as a typo if the document also has that path after a colon, as in
-    // `LoadCredential=NAME:PATH`. A drop-in probably loads the credential from there.
+    // Do not treat `given` as a typo if it also appears after a colon in the document, as in
+    // `LoadCredential=NAME:PATH`. A drop-in probably loads the credential from that path.
     (meant == given || !has_text(root, &format!(":{given}"))).then_some(meant)
 }
 

@@ -26,7 +26,7 @@ pub struct Variable {
 pub struct Variables {
     /// The variables, keyed by names such as `ETCD_NAME`.
     pub values: BTreeMap<String, Variable>,
-    /// Whether the section has any value, valid or not.
+    /// Whether the section sets any option. An option with an invalid value counts too.
     pub is_set: bool,
 }
 
@@ -387,7 +387,8 @@ pub(super) fn value(
         return Some(value);
     }
 
-    // Drop the fraction as coreos-cloudinit does, but warn about it.
+    // If a whole number is expected but the value has a fractional part, truncate it as
+    // coreos-cloudinit does, and warn.
     if is_whole && let Some(integer) = truncate(&text) {
         let message = format!(
             "{what} is {}, expected {expected}; {integer} is used",

@@ -75,7 +75,7 @@ pub(super) fn check(
         });
     }
 
-    // Refuse to rename the member. A name with a specifier such as `%H` is accepted, because the
+    // Refuse to rename the member. Accept a name with a systemd specifier such as `%H`, because the
     // daemon then keeps its stored name.
     match get(next, NAME) {
         Some(wanted) if wanted != member.name && !wanted.contains('%') => Err(Conflict::Renamed {
@@ -107,7 +107,8 @@ fn read_member(root: &Path, directory: &str) -> Result<Option<StoredMember>, Con
     find_stored_member(&location.own).map_err(|failure| unreadable(failure.to_string()))
 }
 
-/// Describes the change from `current` to `next` that would abandon the member's data, or returns `None` if there is none.
+/// Checks whether switching from the `current` options to `next` would abandon the member's data.
+/// If so, returns the cause, such as "has another data-dir".
 fn find_destructive_change(
     member: &StoredMember,
     current: &EtcdOptions,
@@ -144,9 +145,8 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
             .any(|peer| peer.is_same_endpoint(address))
     };
 
-    // If this host is a single-member cluster, its data survives only if the other hosts join it.
-    // The listed host with the lowest address founds the new cluster, so require that to be this
-    // host.
+    // A single-member cluster keeps its data only if the other hosts join it. Hosts join the listed
+    // peer with the lowest address, so check that this host is that peer.
     if member.is_alone {
         let is_static_list = get(next, "ETCD_CLUSTER_SIZE")
             .or(get(next, "ETCD_INITIAL_CLUSTER"))
@@ -176,7 +176,8 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
     !(is_unchanged || lists_only_this_host || others.any(is_member))
 }
 
-/// Returns the addresses in `peers` and in `initial-cluster`, whose items have the form `NAME=URL`.
+/// Returns the addresses in the options `peers` and `initial-cluster`. Strips the `NAME=` from each
+/// item of `initial-cluster`.
 fn list_peers(options: &EtcdOptions) -> Vec<Address> {
     ["ETCD_PEERS", "ETCD_INITIAL_CLUSTER"]
         .iter()

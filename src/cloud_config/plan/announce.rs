@@ -13,7 +13,7 @@ use crate::cloud_config::quote;
 /// The announcements that the document requests, and those that earlier runs set up.
 pub(crate) struct Announcements<'a> {
     pub(crate) wanted: &'a [Announcement],
-    /// The names of the services that earlier runs announced.
+    /// The names of the services for which earlier runs of `etcd-cloudinit` set up an announcer.
     pub(crate) earlier: &'a BTreeSet<String>,
 }
 
@@ -21,8 +21,9 @@ impl Plan {
     /// Sets up the requested `etcd-announce@` units and removes obsolete ones. `units` are the
     /// items of `coreos.units`.
     ///
-    /// The `ANNOUNCE_RECORD` file lists a service before its announcer's files are written, and
-    /// until those files have been removed. An interrupted run therefore leaves no untracked files.
+    /// A service is added to the `ANNOUNCE_RECORD` file before its announcer's files are written.
+    /// It is dropped from the record only after those files are removed. An interrupted run
+    /// therefore leaves no untracked files.
     pub(super) fn add_announcements(&mut self, announcements: &Announcements<'_>, units: &[Unit]) {
         let Announcements { wanted, earlier } = announcements;
         let is_wanted = |name: &String| wanted.iter().any(|item| item.name == *name);

@@ -110,7 +110,8 @@ impl Plan {
         );
     }
 
-    /// Writes the document that `etcd-cloudinit.service` applies at each boot. Drops any other planned write to that path.
+    /// Adds a step that writes the cloud-config for `etcd-cloudinit.service` to apply at each boot.
+    /// Drops any other planned write to the same file.
     pub(in crate::cloud_config) fn write_document(&mut self, text: &str) {
         self.steps
             .retain(|step| !matches!(step, Step::Write(file) if file.path == DOCUMENT));
@@ -130,11 +131,11 @@ impl Plan {
 }
 
 /// Decides whether to remove the credential `name` from the host. If so, returns the document
-/// position at which to report a warning about the removal.
+/// position at which to warn about the removal.
 ///
-/// A credential is removed if the document has `coreos.etcd` but omits the credential. The
-/// exception is a member's peer secret, which an operator may delete from the user-data after the
-/// first boot.
+/// A credential is removed if the document has `coreos.etcd` but omits the credential. A member's
+/// peer secret is kept even then, so that an operator can delete the secret from the user-data
+/// after the first boot.
 fn find_removal_position(document: &Document, name: &str) -> Option<Position> {
     let values = &document.etcd.values;
     let proxy = values.get("ETCD_PROXY");

@@ -63,9 +63,9 @@ impl Plan {
                 Some(current) if written.is_some_and(|written| written == current) => {}
                 // The file was edited on this host. Keep the edit in two cases:
                 //
-                // - The document's version of the file is unchanged since it was last written.
-                // - The file comes from `write_files`, and there is no record of what was written.
-                //   Releases older than 0.3.0 kept none.
+                // - The cloud-config still specifies the content that an earlier run wrote.
+                // - The file comes from `write_files`, and no record shows what an earlier run
+                //   wrote. Releases older than 0.3.0 did not keep that record.
                 Some(_)
                     if written.map_or(is_listed, |written| is_same(written, new, addresses)) =>
                 {

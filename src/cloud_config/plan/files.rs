@@ -51,7 +51,8 @@ impl Plan {
     }
 }
 
-/// Returns the unit or daemon that the file at `path` configures, if it is in one of systemd's directories.
+/// Returns the unit or daemon that the file at `path` configures. Returns `Nothing` for a file
+/// outside systemd's unit and network directories.
 fn notify_by_path(path: &str) -> Notify {
     for directory in ["/etc/systemd/system/", "/run/systemd/system/"] {
         let Some(below) = path.strip_prefix(directory) else {

@@ -13,7 +13,8 @@ use crate::cloud_config::report::Report;
 /// The service that runs all hooks.
 const HOOKS_SERVICE: &str = "etcd-hooks.service";
 
-/// The first line of the opt-in file generated from `coreos.hooks-from`. A file without this line belongs to the operator.
+/// The first line of a `hooks-from` file that was generated from `coreos.hooks-from`. It
+/// distinguishes a generated file from one that an operator wrote.
 const OPT_IN_HEADER: &str = "# Written by etcd-cloudinit at each boot. Change coreos.hooks-from in the cloud-config instead.\n";
 
 impl Plan {
@@ -62,8 +63,8 @@ impl Plan {
         self.queue_hook_services(hooks);
     }
 
-    /// Writes the file that tells this host to load hooks from keys (`coreos.hooks-from`). If that
-    /// setting is missing or empty, removes the file that an earlier document generated.
+    /// Plans the file that tells this host to load hooks from keys, as set by `coreos.hooks-from`.
+    /// If that setting is missing or empty, plans to remove the file that an earlier run generated.
     ///
     /// `etcd-hooks.service` is not restarted, because it reloads the file automatically.
     pub(in crate::cloud_config) fn add_hooks_from(
@@ -105,7 +106,7 @@ impl Plan {
         }
     }
 
-    /// Starts `etcd-hooks.service` even if the host has no local hooks. Does nothing if
+    /// Plans to start `etcd-hooks.service`, even if the host has no local hooks. Does nothing if
     /// `coreos.units` masks that unit or sets a `command` for it.
     fn keep_hook_service_running(&mut self, document: &Document) {
         let has_command = document.units.iter().any(|unit| {

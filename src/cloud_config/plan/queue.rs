@@ -51,13 +51,15 @@ pub struct Remaining {
     /// The commands, in order.
     pub commands: Vec<Command>,
     /// The `(verb, unit)` pairs to save, so that later runs know which systemctl commands were
-    /// issued since boot. Each pair has its index in `commands`, or `None` if an earlier run issued
-    /// it.
+    /// issued since boot. Each pair comes with the command's index in `commands`. The index is
+    /// `None` for a command that an earlier run issued.
     pub queued: Vec<((String, String), Option<usize>)>,
 }
 
 impl Remaining {
-    /// Returns the `(verb, unit)` pairs to record as queued, omitting the commands whose indices are in `failed`.
+    /// Returns the `(verb, unit)` pairs to save, so that later runs know which systemctl commands
+    /// were already issued. Omits the failed commands, whose indices in `commands` are given by
+    /// `failed`.
     pub fn queued_except(&self, failed: &BTreeSet<usize>) -> BTreeSet<(String, String)> {
         let succeeded =
             |command: &Option<usize>| command.is_none_or(|index| !failed.contains(&index));

@@ -32,7 +32,7 @@ impl Command {
 /// A file that applying the cloud-config creates or replaces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
-    /// The absolute path of the file.
+    /// The absolute path on the host, without any `--root` directory prepended.
     pub path: String,
     /// The complete new content, already decoded.
     pub content: Vec<u8>,

@@ -9,7 +9,8 @@ use crate::cloud_config::{paths, quote};
 use crate::host::systemd::sandbox::DATA_DIRECTORY;
 
 impl Plan {
-    /// Adds a unit's files to the plan, and masks it, enables it or queues its command as requested.
+    /// Adds a unit's files to the plan. If the cloud-config asks for it, also plans to mask the
+    /// unit, enable it, or run its systemctl command.
     pub(super) fn add_unit(&mut self, unit: &Unit) {
         let name = &unit.name;
         let is_network = unit.is_network();

@@ -35,8 +35,8 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
 
     let (path, bytes) = match (read("user-data.txt")?, read("cloud-config.txt")?) {
         (None, None) => return Err(SourceError::NoUserData(directory)),
-        // Fall back to the raw `user-data.txt`, because an empty `cloud-config.txt` means that
-        // cloud-init recognized no cloud-config in it.
+        // An empty `cloud-config.txt` means that cloud-init recognized no cloud-config in the
+        // user-data. Fall back to the raw `user-data.txt`.
         (Some((path, given)), Some((_, merged))) if merged.is_empty() => {
             (path, is_meant_as_document(&given).then_some(given))
         }

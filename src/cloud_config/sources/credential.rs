@@ -1,6 +1,8 @@
-//! Loads the cloud-config from a systemd credential, or from cloud-init's user-data if the
-//! credential is missing. Also prefers the user-data if the credential was copied from it and never
-//! edited, because that copy may be stale.
+//! Loads the cloud-config from a systemd credential. Uses cloud-init's user-data instead in two
+//! cases:
+//!
+//! - The credential is missing.
+//! - The credential is an unedited copy of the user-data, and so may be stale.
 
 use std::path::Path;
 
@@ -17,8 +19,8 @@ const NAME: &str = "etcd.cloud-config";
 /// Loads the cloud-config from the systemd credential, or from cloud-init's user-data if the
 /// credential is missing.
 ///
-/// If the credential was copied from the user-data and has not been edited since, loads the
-/// user-data instead. The copy may be stale, or a typo in the user-data may have cut it short.
+/// Also prefers the user-data if the credential is just an unedited copy of it. Such a copy may be
+/// stale, or truncated because of a typo in the user-data.
 ///
 /// # Errors
 ///

@@ -14,7 +14,7 @@ pub enum SourceError {
     /// user-data.
     #[error("cannot read {path}: {error}")]
     Read {
-        /// The path that cannot be read.
+        /// The local file that was being read, or `-` for standard input.
         path: PathBuf,
         /// The cause, such as a denied permission.
         error: io::Error,
@@ -27,7 +27,7 @@ pub enum SourceError {
         /// The syntax error, with its line and column.
         error: serde_json::Error,
     },
-    /// cloud-init has stored no user-data in this directory.
+    /// cloud-init's instance directory contains neither `user-data.txt` nor `cloud-config.txt`.
     #[error("no user-data of cloud-init in {0}")]
     NoUserData(PathBuf),
     /// The URL to download the document from has no scheme, or an unsupported scheme such as `ftp`.

@@ -9,7 +9,7 @@ use crate::cloud_config::addresses::Addresses;
 use crate::cloud_config::form::DOCUMENT_BYTES_MAX;
 use crate::cloud_config::merge::Metadata;
 
-/// A raw document, with the metadata and addresses from its source.
+/// An unparsed cloud-config, with the metadata and IP addresses that its source supplied.
 #[derive(Clone, Debug, Default)]
 pub struct Loaded {
     /// The name of the source, for messages.

@@ -26,7 +26,7 @@ pub(crate) use write::format_keys_file;
 /// The maximum size of a keys file in bytes, not counting included files.
 const SIZE_MAX: u64 = 8 * MIB;
 
-/// A parsed and validated keys file.
+/// A parsed and validated keys file, which is the input of `etcdctl apply`.
 #[derive(Debug, Default)]
 pub(crate) struct KeysFile {
     /// The keyspace (v2 or v3) that the file selects with `api`, if any.
@@ -94,7 +94,7 @@ impl KeysFile {
             return Vec::new();
         }
 
-        // Group the keys by hidden path, so that a hidden directory gets only one warning, at the line of its first key.
+        // Warn only once about a hidden directory, at the line of the first key below it.
         let mut lines = BTreeMap::new();
         for (key, found) in &self.keys {
             if let Some(hidden) = self.find_hidden_path(key) {

@@ -40,7 +40,7 @@ pub(crate) fn command() -> Command {
     DiffFlags::command()
 }
 
-/// Prints the difference between the cluster and a file.
+/// Runs `etcdctl diff`, which prints how the cluster's keys differ from those in a keys file.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let flags =
         DiffFlags::from_arg_matches(matches).map_err(|error| Exit::usage(error.to_string()))?;

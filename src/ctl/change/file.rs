@@ -80,8 +80,9 @@ impl LoadedKeys<'_> {
         session: &Session,
         report: &mut ChangeReport,
     ) -> Result<(PlannedChange, ChangedHooks), Exit> {
-        // Request the diff first, because the diff request is retried during a leader election. It
-        // also gives the clearest error message if the cluster refuses the change.
+        // Request the diff before fetching the hook groups. The diff request is retried during a
+        // leader election, and it gives the clearest error message if the cluster refuses the
+        // change.
         let mut plan = self
             .compare(session)
             .await
@@ -158,7 +159,8 @@ fn locate(path: &Path, line: Option<usize>, cause: &str) -> String {
     to_safe_line(format!("{}{line}: {cause}", path.display()).as_bytes())
 }
 
-/// Formats the warning about a prefix that was dropped from the keys file, with advice on how to remove its keys.
+/// Formats the warning about a prefix that the keys file no longer lists. The warning explains how
+/// to remove the keys that remain below the prefix.
 fn format_dropped_warning(wanted: &WantedKeys, label: &str) -> String {
     let (api, prefix) = match label.strip_prefix("v3:") {
         Some(prefix) => (Api::V3, prefix),

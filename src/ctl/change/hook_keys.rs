@@ -28,7 +28,8 @@ pub(super) struct HookGroups(Vec<HookGroup>);
 struct HookChange<'a> {
     key: String,
     diff: &'a KeyDiff,
-    /// The hosts that use this definition, because no local hook of the same name shadows it.
+    /// The hosts that use this definition. Excludes hosts on which a local hook of the same name
+    /// overrides it.
     hosts: Vec<&'a GroupHost>,
     shadowed: Vec<&'a GroupHost>,
 }
@@ -40,8 +41,8 @@ impl HookGroups {
         Ok(Self(groups))
     }
 
-    /// Lists the prefixes below which the keys file defines hooks. Includes only prefixes for which
-    /// hosts accept the current user as a hook's author.
+    /// Lists the prefixes below which the keys file defines hooks. Omits a prefix if hosts would
+    /// not trust hooks that the current user writes there.
     pub(super) fn list_trusted_prefixes(&self, wanted: &WantedKeys) -> Vec<String> {
         self.list_used(wanted)
             .filter(|group| group.trusts_caller)
@@ -111,7 +112,8 @@ impl HookGroups {
         Ok(changed)
     }
 
-    /// Lists the groups (a hook prefix and its hosts) in which `wanted` defines at least one hook.
+    /// Lists the hook prefixes below which `wanted` defines at least one hook. Each item includes
+    /// the hosts that load hooks from that prefix.
     fn list_used(&self, wanted: &WantedKeys) -> impl Iterator<Item = &HookGroup> {
         let groups = self.0.iter();
         groups.filter(|group| wanted.keys.iter().any(|(key, _)| has_key(group, key)))

@@ -6,7 +6,8 @@ use crate::ctl::Exit;
 use crate::ctl::rollout::{AwaitedRollouts, WaitDeadline, WaitOutcome};
 use crate::fleet::history::{PlannedChange, UndoRequest};
 
-/// Waits for the rollouts. With `--undo-on-failure`, undoes the change if a rollout that watches a changed key halts.
+/// Waits for the rollouts. With `--undo-on-failure`, a halt undoes the change, provided that the
+/// halted rollout watches one of the changed keys.
 pub(super) async fn run(
     wait: &mut ChangeWait<'_>,
     rollouts: &AwaitedRollouts,

@@ -60,8 +60,8 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             let entry = session.client.fetch_change(id).await?;
             is_secret = entry.is_secret;
 
-            // Look up the affected hooks only if the history entry is complete. A partial entry
-            // needs no handling here, because the server refuses to undo it and says why.
+            // Skip looking up the affected hooks if the history lacks some of the change's keys or
+            // values (`is_partial`). The server will refuse that undo anyway, and say why.
             if let Some(api) = entry.api
                 && !entry.is_partial
             {

@@ -1,6 +1,7 @@
 //! The `--wait` option of `apply` and `undo`.
 //!
-//! From cluster version 6 on, the coordinator decides a change's outcome and undoes a failed change. The client only polls.
+//! From cluster version 6 on, the leader decides whether a change has succeeded, and performs any
+//! automatic undo. The client only polls for the result.
 
 use std::time::Duration;
 
@@ -49,7 +50,8 @@ pub(super) struct ChangeWait<'a> {
 }
 
 impl Awaited {
-    /// Finds the hooks that watch `prefixes`, and fails if there are none. Call it before writing the change.
+    /// Finds the hooks that watch `prefixes`, and fails if there are none. Call this before writing
+    /// the change, because the error tells the user that nothing was changed.
     pub(super) async fn find(
         session: &Session,
         api: Api,
@@ -112,7 +114,8 @@ impl ChangeWait<'_> {
         Err(add_note(exit, &note))
     }
 
-    /// Waits until the hosts have applied the current keys, and adds their states to the report.
+    /// Waits until the hosts have applied the current keys, and adds each host's status to the
+    /// report.
     pub(super) async fn wait_for_keys(
         &mut self,
         rollouts: &AwaitedRollouts,
@@ -127,10 +130,11 @@ impl ChangeWait<'_> {
     }
 
     /// Waits for the change whose outcome determines the exit status, and returns that change.
+    /// Normally it is the change that this command has made.
     ///
-    /// Normally this is the change that the command has made. If it has made none, or the cluster
-    /// tracks no outcome for it, waits for the changes that were already in progress instead.
-    /// Returns the first of those that did not succeed.
+    /// The command may have changed nothing, or the cluster may track no outcome for its change. In
+    /// both cases, waits for the changes that were already in progress, and returns the first that
+    /// did not succeed.
     async fn find_decisive_change(
         &mut self,
         hooks: &AwaitedHooks,

@@ -12,8 +12,8 @@ use crate::fleet::rollout::{is_same_service, to_service_keys};
 /// key, such as a load balancer's, have not confirmed the removal yet.
 pub(super) struct UnconfirmedWithdrawal {
     pub(super) label: String,
-    /// A hook that reads the service's key and has not applied its removal. `None` if no particular
-    /// hook is known to lag.
+    /// A hook that watches the service's key and has not yet applied the key's removal. `None` if
+    /// no particular hook is known to lag.
     pub(super) follower: Option<PendingFollower>,
     /// Whether the drain fails if the removal of the key stays unconfirmed.
     ///
@@ -41,9 +41,9 @@ impl UnconfirmedWithdrawal {
             (Some(facts), _) if service.is_settling => facts.waits_for.clone(),
             (Some(_), _) if is_current => return Ok(None),
             (_, None) => return Ok(None),
-            // The announcer's report is stale or comes from an older release. Ask the cluster
-            // instead whether the hooks that watch the service's key, such as a load balancer's,
-            // have applied its removal.
+            // The announcer's report is stale or comes from an older release, so ask the cluster
+            // instead. The cluster knows whether watching hooks, such as a load balancer's, have
+            // applied the removal of the service's key.
             (_, Some(index)) => {
                 let api = service.api.unwrap_or_default();
                 match client
@@ -67,8 +67,8 @@ impl UnconfirmedWithdrawal {
         }))
     }
 
-    /// Returns whether only failing hooks have yet to apply the removal of the service's key. If
-    /// so, further waiting does not help.
+    /// Returns whether further waiting is useless. That is the case when all hooks that still have
+    /// to apply the removal of the service's key are failing.
     pub(super) fn is_stuck(&self) -> bool {
         self.follower
             .as_ref()

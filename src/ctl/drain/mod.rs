@@ -149,9 +149,10 @@ impl OperatorDrain<'_> {
         message
     }
 
-    /// Repeats the drain request until the cluster grants it. Returns the cluster's warning if the
-    /// drain harms a service. Fails if the drain is blocked by a problem that waiting cannot
-    /// resolve.
+    /// Repeats the drain request until the cluster grants it. If the granted drain disrupts a
+    /// service, returns a warning that says how.
+    ///
+    /// Fails if the drain is blocked by a problem that waiting cannot resolve.
     async fn request(&self) -> Result<Option<String>, Exit> {
         let &Self {
             session,
@@ -197,10 +198,11 @@ impl OperatorDrain<'_> {
         }
     }
 
-    /// Returns a warning for each withdrawn service that may still get traffic, because a hook such
-    /// as a load balancer's has not confirmed the withdrawal.
+    /// Returns a warning for each withdrawn service that may still get traffic. That can happen if
+    /// a hook, such as a load balancer's, has not confirmed the withdrawal.
     ///
-    /// Fails instead if the service is healthy and has another instance, unless `--force` is given.
+    /// If one of those services is healthy and has another instance, returns an error instead,
+    /// unless `--force` is given.
     fn check_followers(&self, remainder: &DrainRemainder) -> Result<Vec<String>, Exit> {
         let mut warnings = Vec::new();
         let name = self.name;
@@ -225,9 +227,9 @@ fn describe_harm(blocker: &ListedBlocker) -> String {
     }
 }
 
-/// Appends a list of the keys and locks that the drained host still holds to the success message
-/// `done`. Returns the text as an error if the host still announces a service and is still sending
-/// status reports.
+/// Extends the success message `done` with the keys and locks that the drained host still holds.
+/// Returns the text as an error if the host still announces a service and is still sending status
+/// reports.
 fn describe_remainder(done: String, remainder: &DrainRemainder) -> Result<String, Exit> {
     if remainder.keys.is_empty() && remainder.others.is_empty() {
         return Ok(done);

@@ -21,12 +21,16 @@ use crate::proto::RangeRequest;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The maximum wait for a drained host's locks and unreported keys to disappear. An unreported key
-/// mentions the host, but is missing from the host's status report. The wait is short, because the
-/// owning processes may ignore drains.
+/// The maximum wait for these to disappear after a host is drained:
+///
+/// - The host's locks.
+/// - Keys that mention the host, but are missing from its status report.
+///
+/// The wait is short, because the processes that own them may ignore drains.
 const UNREPORTED_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The conventional directories for services and locks, which are searched recursively.
+/// The conventional directories for services and locks. They are searched recursively for keys that
+/// the drained host still holds.
 const STANDARD_DIRECTORIES: [&str; 2] = ["/services", "/locks"];
 
 const STILL_SET: &str = "still set; it expires unless a process renews it";
@@ -36,8 +40,8 @@ const STILL_SET: &str = "still set; it expires unless a process renews it";
 pub(super) struct DrainRemainder {
     /// The service keys from the host's report that are still announced.
     pub(super) keys: BTreeMap<String, String>,
-    /// The locks that the host still holds, and any unreported keys that mention the host's name or
-    /// address.
+    /// The locks that the host still holds. Also includes expiring keys that mention the host's
+    /// name or address, but are missing from its status report.
     pub(super) others: BTreeMap<String, String>,
     /// Whether the host is sending status reports. If it is not, it may be unaware of the drain.
     pub(super) is_reporting: bool,

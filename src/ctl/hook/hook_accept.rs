@@ -28,7 +28,7 @@ pub(crate) fn command() -> Command {
     Accept::command()
 }
 
-/// Resumes the paused hooks in the state `directory`, and prints their names.
+/// Resumes the paused hooks, and prints their names. `directory` holds the hooks' state files.
 pub(crate) fn run(
     global: &GlobalOptions,
     matches: &ArgMatches,

@@ -144,7 +144,8 @@ fn warn(plan: &StatePlan, warnings: &[String]) {
     }
 }
 
-/// Prints a line unless it was printed before. Compiling and rendering a template can give the same warning.
+/// Prints a line unless it was printed before. This avoids duplicates when a template gives the
+/// same warning during both compilation and rendering.
 fn print_once(hook: Option<&str>, text: &str) {
     thread_local! {
         static PRINTED: RefCell<BTreeSet<(Option<String>, String)>> = RefCell::default();
@@ -262,9 +263,10 @@ fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) -> Resu
     })
 }
 
-/// Warns about each hook that finds no keys, although matching keys exist in the other keyspace (v2
-/// or v3), or with the leading slash added or removed. Prints nothing if the cluster is
-/// unreachable.
+/// Warns about each hook that finds no keys, if the keys exist in the wrong place. Looks in the
+/// other keyspace (v2 or v3), and under the watched key with its leading slash added or removed.
+///
+/// Prints nothing if the cluster is unreachable.
 fn warn_of_keys_elsewhere(
     global: &GlobalOptions,
     subjects: &[(&String, Subject)],

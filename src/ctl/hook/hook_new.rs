@@ -15,7 +15,8 @@ use crate::ctl::mode::Mode;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions, args};
 
-/// The text of a new file; `NAME` stands for the name of the hook.
+/// The content of the example hook file that `etcdctl hook new` creates. `NAME` stands for the
+/// hook's name.
 const TEXT: &str = r#"# The hook NAME: keeps a file in line with the keys below /services, and reloads a service when it has changed.
 #
 #   etcdctl hook check NAME         renders the template from the current keys, and reports errors

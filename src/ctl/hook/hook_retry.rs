@@ -8,7 +8,6 @@ use serde_json::json;
 use crate::agent::hook::request_retry;
 use crate::ctl::{Exit, GlobalOptions, args};
 
-/// Returns the definition of `etcdctl hook retry`.
 pub(crate) fn command() -> Command {
     Command::new("retry")
         .about("Let a hook of this host try the state again that it has rolled back.")

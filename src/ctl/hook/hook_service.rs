@@ -26,7 +26,9 @@ pub(crate) enum ConnectRetry {
 ///
 /// # Errors
 ///
-/// The runtime or signal handlers cannot be set up, no member is reachable with [`ConnectRetry::Never`], or `work` fails.
+/// - The runtime or the signal handlers cannot be set up.
+/// - No member is reachable, and `retry` is [`ConnectRetry::Never`].
+/// - `work` fails.
 pub(crate) fn serve<W>(
     global: &GlobalOptions,
     uses_v2: bool,

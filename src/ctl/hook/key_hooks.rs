@@ -24,8 +24,8 @@ pub(super) fn add(hooks: &mut HookDirectory, state: &Path) {
     }
 }
 
-/// Returns the errors that keep this host from loading hooks from keys. They come from the
-/// `hooks-from` file, or from the hook service's status. Prints lesser problems as warnings.
+/// Returns the errors that keep this host from loading hooks from keys. Looks for errors in the
+/// `hooks-from` file and in the hook service's status. Prints less serious problems as warnings.
 pub(super) fn check(directory: &Path, state: &Path) -> Vec<String> {
     match read_opt_in(directory) {
         Ok(Some(_)) => {}

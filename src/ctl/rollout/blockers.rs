@@ -53,8 +53,8 @@ pub(crate) fn list_waiting_reboots(overview: &Overview) -> Vec<Waiters<'_>> {
     waiters.collect()
 }
 
-/// Returns whether a host is waiting only to retry: it has failed, and the rollout continues
-/// without it.
+/// Returns whether a host has failed and is waiting to retry, while the rollout continues without
+/// it.
 pub(super) fn awaits_retry(host: &ListedHost) -> bool {
     host.blocker
         .as_ref()
@@ -100,7 +100,8 @@ impl Waiters<'_> {
         )
     }
 
-    /// Returns the host and hook name of the running turn that blocks these hosts. That turn may belong to another rollout.
+    /// Returns the host and the hook name of the turn that this group of hosts is waiting for. The
+    /// turn may belong to another rollout.
     pub(super) fn awaited_turn(&self) -> Option<(&str, &str)> {
         let OutCause::Turn { hook } = self.out_cause()? else {
             return None;
@@ -128,10 +129,9 @@ impl Waiters<'_> {
             return blocker.advice();
         }
 
-        // Without a `blocker` (below cluster version 6), the only possible advice is `rollout
-        // release`. Give it only if the blocking host has stopped reporting, is broken or is
-        // drained. Releasing a host in the middle of its turn would take two hosts out of service
-        // at once.
+        // Below cluster version 6, the cluster sends no advice, so suggest `rollout release`. Do so
+        // only if the blocking host has stopped reporting, is broken or is drained. Releasing a
+        // host in the middle of its turn would take two hosts out of service at once.
         let awaited = self.obstacle.host()?;
         if !silent.has(awaited) && !self.may_need_operator() {
             return None;

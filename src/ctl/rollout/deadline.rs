@@ -24,8 +24,8 @@ const IDLE_LIMIT: Duration = Duration::from_secs(300);
 /// same as a dead hook.
 const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// The remaining time below which the deadline is extended if a turn is still running. Extending
-/// this early lets the wait survive a short cluster outage.
+/// How long before its expiry the deadline is extended, if a turn is still running. The margin lets
+/// the wait survive a short cluster outage.
 const EXTENSION: Duration = Duration::from_secs(60);
 
 /// The maximum time for one poll request, after which it is retried at another member.

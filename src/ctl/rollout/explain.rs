@@ -166,7 +166,8 @@ pub(super) fn hide_output(rollouts: &mut [ListedRollout]) {
     }
 }
 
-/// Quotes the output of the failed step, or says who can read it and where.
+/// Returns lines that quote the output of the failed hook step. If the output is hidden, they name
+/// the command with which root can read it.
 fn describe_output(session: &Session, halt: &ListedHalt) -> Vec<String> {
     // Suggest `host show`, because unlike `rollout status` it still has the output after an undo.
     let show = format_host_command("show", &halt.host);

@@ -8,8 +8,8 @@ use crate::fleet::rollout::advice::{format_command, format_host_command, format_
 use crate::fleet::rollout::state::Health;
 use crate::fleet::rollout::{ListedHost, ListedRollout, Obstacle, Overview};
 
-/// A host that the rollout has set aside (skipped after a failure), or whose service is unhealthy
-/// after a change.
+/// A host that the rollout has skipped after a failure, or whose service is unhealthy after a
+/// change.
 pub(crate) struct HostFault<'a> {
     pub(crate) host: &'a str,
     pub(crate) summary: String,

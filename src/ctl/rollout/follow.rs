@@ -1,5 +1,5 @@
-//! Polls a change until the cluster's rollout coordinator has decided its outcome. `apply --wait`
-//! and `undo --wait` use this module from cluster version 6 on.
+//! Polls the cluster until the leader has decided the outcome of a change. `apply --wait` and `undo
+//! --wait` use this module from cluster version 6 on.
 
 use std::time::Duration;
 
@@ -24,14 +24,16 @@ use crate::fleet::rollout::{
 /// first host reports.
 const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The state hooks that `apply --wait` or `undo --wait` waits for, selected by the key prefixes that they watch.
+/// The state hooks that `apply --wait` or `undo --wait` waits for. They are selected by the key
+/// prefixes that they watch.
 pub(crate) struct AwaitedHooks {
     pub(crate) rollouts: AwaitedRollouts,
     query: ProgressQuery,
     /// The rollouts that the awaited hooks take part in.
     groups: Vec<Group>,
     /// The IDs of the changes that were already in progress when this command started. They are
-    /// fetched up front, because a change that is undone in the meantime would no longer be listed.
+    /// fetched at the start, because the cluster stops listing a change as in progress once it is
+    /// undone.
     earlier_changes: Vec<u64>,
 }
 
@@ -214,7 +216,8 @@ impl AwaitedHooks {
     }
 }
 
-/// Returns the error for prefixes that no state hook watches, with the likely cause.
+/// Builds the error to report when no state hook watches `query.prefixes`. The message includes the
+/// likely cause.
 async fn refuse_unwatched(
     session: &Session,
     mut query: ProgressQuery,

@@ -73,8 +73,10 @@ impl FollowedChange {
         }
     }
 
-    /// Returns whether it is too early to judge the change: either the leader lists no hooks for it
-    /// yet, or an undrained host has yet to confirm that it has reread its keys.
+    /// Returns whether it is too early to tell the change's outcome. That is so in two cases:
+    ///
+    /// - The leader lists no hooks for the change yet.
+    /// - A host that is not drained has yet to confirm that it has reread its keys.
     pub(super) fn awaits_confirmation(&self) -> bool {
         let is_unconfirmed = |rollout: &ListedRollout| {
             rollout
@@ -101,8 +103,9 @@ impl FollowedChange {
             return steps;
         }
 
-        // Show a halted hook as "waiting", and do the same for a failure that appears for the first
-        // time. Either may be left over from an earlier change, which this change may repair.
+        // Show a hook as "waiting" if it is halted, or if its failure was not in the previous poll.
+        // The halt or failure may be left over from an earlier change, and the current change may
+        // still fix it.
         for (step, hook) in steps.iter_mut().zip(&self.progress.hooks) {
             let is_new_failure = hook.stage.is_failure() && !previous.contains(hook);
             if is_new_failure || step.state == name_stage(HookStage::Halted) {
@@ -327,9 +330,9 @@ impl FollowedChange {
             is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
         };
 
-        // If this change is a suspected cause or was superseded, show only the failures since the
-        // change. In any other case show older failures too, because the hook may have been failing
-        // already.
+        // If this change may have caused the failures, or was superseded, show only failures that
+        // came after it. In any other case, show older failures too, because the hook may have been
+        // failing before the change.
         let mut min_index = 0;
         if self.is_suspect() || self.is_superseded() {
             min_index = read_change(session, self.id)
@@ -360,8 +363,8 @@ impl FollowedChange {
                 return explain::describe_step(session, halt);
             }
 
-            // Fetch the failed command's output from the host's status report. The halt can lack
-            // that output, because it may be recorded before the report arrives.
+            // Fetch the failed command's output from the host's status report. A halt can lack the
+            // output if the halt was recorded before that report arrived.
             return detail_hook(session, hook, halt.index).await;
         }
 

@@ -120,8 +120,8 @@ pub(super) async fn release(session: &Session, overview: Overview, name: &str) -
     print_done(session, &lines.join("\n"))
 }
 
-/// Stops all rollouts and reboots from waiting for host `name`. Prints the host's service instances
-/// that this removes from the cluster's records.
+/// Tells all rollouts and reboots to continue without host `name`. If the cluster forgets any of
+/// the host's service instances as a result, prints their keys.
 pub(super) async fn release_everywhere(
     session: &Session,
     overview: Overview,

@@ -27,15 +27,15 @@ const UNCONFIRMED: &str = "has not confirmed its files";
 pub(crate) enum WaitOutcome {
     /// Every host has applied the change, except hosts that are drained or have stopped reporting.
     Applied,
-    /// The change has failed on a host. `is_proven` means that the host's identity was authenticated, which is required for
-    /// an automatic undo.
+    /// The change has failed on a host. `is_proven` is true if that host was authenticated. Only
+    /// then may the change be undone automatically.
     Halted {
         is_proven: bool,
     },
     /// Some hosts have faults that are not attributed to the change. All other hosts have applied the change.
     FaultyHosts,
-    /// A hook that has no `rollout` setting is failing, or any hook is unable to start applying the
-    /// keys.
+    /// A hook is unable to start applying the keys, or a hook without `rollout` has tried and
+    /// failed.
     FailedHooks,
     /// A later change has undone the awaited change, or has replaced it after a failure.
     Superseded,
@@ -209,8 +209,8 @@ impl WaitReport {
     /// Prints the result of `rollout wait`.
     pub(super) fn print(&self, output: Output) -> Result<(), Exit> {
         if self.failure.is_some() {
-            // Ignore print errors. A closed pipe is mapped to exit status 0, which would hide the
-            // rollout's failure.
+            // Ignore print errors. Returning a broken-pipe error would make etcdctl exit with
+            // status 0, and so hide the rollout's failure.
             let _ = output.print_result("", &self.to_json());
             return self.to_result();
         }

@@ -106,7 +106,8 @@ pub(crate) fn print_progress(session: &Session, line: &str) {
     }
 }
 
-/// Lists the current status line of each hook on each host, except for drained hosts in rollouts.
+/// Lists the current status line of each hook on each host. For hooks that take part in a rollout,
+/// omits drained hosts.
 pub(super) fn list_steps<'a>(
     targets: &'a WaitTargets,
     overview: &'a Overview,
@@ -125,8 +126,8 @@ pub(super) fn list_steps<'a>(
     steps
 }
 
-/// Returns a host's status line. Shows only "waiting" if the host has not confirmed its current
-/// state, because the recorded details may belong to an earlier change.
+/// Returns a host's status line. Shows just "waiting" for an idle host that has not yet confirmed
+/// rereading its keys, because the host's recorded state may belong to an earlier change.
 fn find_step<'a>(
     targets: &WaitTargets,
     rollout: &'a ListedRollout,

@@ -1,9 +1,9 @@
-//! Tracks whether each host has applied the keys as they were when `etcdctl` began to wait for the
-//! rollout.
+//! Tracks whether each host has applied the key values that were current when `etcdctl` began to
+//! wait.
 //!
-//! From cluster version 5 on, `etcdctl` sends a *probe*, which asks each host to reread its keys
-//! and its hook file and then confirm. Hosts on older releases cannot confirm, so the digest of
-//! their keys is compared with the expected digest instead.
+//! From cluster version 5 on, `etcdctl` sends a *probe*: it asks each host to reread its keys and
+//! hook file, and to confirm that it is up to date. Hosts on older releases cannot answer a probe,
+//! so the digest of their keys is compared with the expected digest instead.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -37,8 +37,11 @@ pub(super) struct WaitTargets {
     states: BTreeMap<Vec<Subject>, (u64, String)>,
     /// The index of the last recorded change to each set of watched keys.
     ///
-    /// This is a fallback for judging whether a host is up to date. It is used if the host's
-    /// release is too old to confirm that itself, and the user may not see the host's key digest.
+    /// This is a fallback for judging whether a host is up to date. It is used only if both of
+    /// these conditions hold:
+    ///
+    /// - The host's release is too old to confirm on request that the host is up to date.
+    /// - The user lacks permission to see the digest of the host's keys.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
     /// The progress of each awaited hook, as reported by the cluster. Empty below cluster version
@@ -121,9 +124,8 @@ impl WaitTargets {
                         Vec::from_iter(entry.key().iter().map(|subject| subject.key.clone()));
                     let change = find_change(session, rollout.group.api, &keys, *index).await;
 
-                    // Ignore a partial history entry, which omits some keys or values. Once the
-                    // history is known to be incomplete, the entry may not be the last change to
-                    // these keys.
+                    // Do not use a history entry that omits some keys or values. It shows that the
+                    // history is incomplete, so a later change to these keys may have been missed.
                     entry.insert(
                         change
                             .filter(|change| !change.is_partial)
@@ -153,9 +155,9 @@ impl WaitTargets {
                 hosts: BTreeMap::new(),
             });
 
-            // Requests that the hosts reread their keys and hook files are numbered. If the
-            // cluster's latest number is below that of our request, a restore from backup has lost
-            // the request. Forget it, so that the next poll sends a new one.
+            // Forget the earlier confirmation request if a restore from backup has lost it, so that
+            // the next poll sends a new one. A lost request has a higher number than the latest
+            // request that the cluster knows (`rollout.probe`).
             let old = known.remove(&rollout.group);
             let Some(mut probe) = new.or(old.filter(|old| old.number <= rollout.probe)) else {
                 continue;
@@ -211,7 +213,8 @@ impl WaitTargets {
         }
     }
 
-    /// Returns whether a host is skipped because it has stopped reporting. The host that halted the rollout is never skipped.
+    /// Returns whether `host` has stopped reporting, and so is no longer waited for. Always false
+    /// for the host that halted the rollout.
     pub(super) fn is_left_out(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         let has_halted = rollout
             .halt
@@ -224,8 +227,8 @@ impl WaitTargets {
         is_silent && !has_halted
     }
 
-    /// Lists the hooks that are not registered in any rollout, and are pending or have failed. A
-    /// hook whose host has stopped reporting is included too, unless it is in `left_out`.
+    /// Lists the pending and failed hooks that are not registered in any rollout. A hook whose host
+    /// has stopped reporting counts as pending for as long as the command waits for that host.
     pub(super) fn list_unfinished_hooks(&self, overview: &Overview) -> Vec<&HookResult> {
         let mut hooks = list_unregistered(overview, &self.hooks);
         hooks.retain(|hook| {
@@ -268,8 +271,8 @@ impl WaitTargets {
             return is_final && is_settled(host) && self.has_applied(rollout, host);
         }
 
-        // A host that is queued for another attempt is not left behind. Check the queue explicitly,
-        // because `set_aside` stays set during that wait.
+        // Return false for a host that is queued for another attempt. This needs its own check,
+        // because the host stays marked as skipped (`set_aside`) while it is queued.
         let is_queued = host.waits_for.is_some() && !awaits_retry(host);
         let has_failed_earlier = self
             .find_state(rollout, host)
@@ -290,8 +293,9 @@ impl WaitTargets {
             return false;
         };
 
-        // If the host's digest matches the expected keys, ignore its index. That index can lag
-        // behind the store's, because the host sees only changes of the keys that it watches.
+        // If the host has the expected values (its digest `host.state` matches), do not require it
+        // to reach `target_index`. A host's index can lag behind the store's, because the host sees
+        // only changes to the keys that it watches.
         let target_index = self.find_changed(rollout, host).unwrap_or(*index);
         let has_reached_index = host.applied_index >= Some(target_index);
         if host.state.is_empty() {
@@ -427,8 +431,9 @@ impl WaitTargets {
 
     /// Lists the keys that a host's hook watches.
     ///
-    /// If the user may not read all of those keys, lists only the parts within `self.prefixes`. The
-    /// cluster signals the missing permission by leaving the hosts' `state` digests empty.
+    /// If the user lacks read permission for some of those keys, narrows the list to keys at or
+    /// below `self.prefixes`. The cluster signals the missing permission by leaving the hosts'
+    /// `state` digests empty.
     fn list_subjects(&self, rollout: &ListedRollout, host: &ListedHost) -> Vec<Subject> {
         let group = &rollout.group;
         let others = rollout
@@ -461,10 +466,10 @@ impl WaitTargets {
     }
 }
 
-/// Returns whether a host has applied its files and is idle.
+/// Returns whether a host has applied its files, and neither holds a turn nor waits for one.
 ///
-/// A host can be `Applied` and still hold a turn after the cluster was restored from a backup. That
-/// state may be stale, so it does not count as idle.
+/// After a restore from backup, a host can be `Applied` and still hold a turn. Returns false for
+/// that host, because its recorded phase may be stale.
 fn is_settled(host: &ListedHost) -> bool {
     host.phase == Phase::Applied && !host.has_turn && host.waits_for.is_none()
 }
@@ -484,8 +489,8 @@ fn is_within(key: &str, prefix: &str) -> bool {
 }
 
 async fn read_keys(client: &Arc<Client>, subjects: &[Subject]) -> Result<(u64, String), Exit> {
-    // If there are no keys to read, return index 0, so that the host counts as up to date whichever
-    // index it has applied.
+    // If there are no keys to read, return index 0. A host that has applied any version of the keys
+    // has reached that index.
     if subjects.is_empty() {
         return Ok((0, String::new()));
     }

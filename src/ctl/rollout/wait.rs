@@ -28,8 +28,8 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// It applies even if `--timeout` is shorter.
 pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 
-/// The maximum time to delay reporting a halt while the failed host is asked to reread its hook
-/// file and keys.
+/// The maximum time to wait for a failed host to reread its hook file and keys, before its halt is
+/// reported.
 ///
 /// The host's response may show that its hook file has been corrected. The wait is limited, because
 /// the host may be down.
@@ -96,9 +96,11 @@ pub(super) async fn run(
         .print(session.output)
 }
 
-/// Fails if the key was evidently written with the wrong API: it is missing from the keyspace (v2
-/// or v3) of every selected hook, but exists in the other one. Otherwise the wait would succeed,
-/// although the hosts have only rendered their templates' default values.
+/// Fails if the key seems to have been written with the wrong API: it is missing from the keyspace
+/// (v2 or v3) that each selected hook watches, but exists in the other keyspace.
+///
+/// Without this check, the wait would succeed although the hosts have rendered only their
+/// templates' default values.
 async fn check_keyspace(
     session: &Session,
     selection: &RolloutSelection,

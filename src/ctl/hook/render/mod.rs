@@ -188,8 +188,8 @@ fn select_hooks(flags: &RenderFlags, keys: &SiteKeys) -> Result<Hooks, Exit> {
 
 /// Creates the directory of `--out`, and returns its canonical path.
 fn create_root(out: &Path) -> Result<PathBuf, Exit> {
-    // Use 0700 to protect secrets. A rendered file may have a world-readable mode, because on a
-    // real host its directory protects it.
+    // Use 0700, because a rendered file with secrets may be world-readable. On a real host, that
+    // file would be protected by its directory's permissions.
     let created = DirBuilder::new().recursive(true).mode(0o700).create(out);
     let root = created
         .and_then(|()| out.canonicalize())
@@ -289,7 +289,8 @@ fn report(global: &GlobalOptions, results: &[HookResult]) -> Result<(), Exit> {
         }
     }
 
-    // Report hook errors before a print error, so that a closed pipe does not hide them.
+    // If there are hook errors and printing fails too, return the hook errors. A closed pipe must
+    // not hide them.
     let printed = global
         .output
         .print_result(&paths, &json!({ "hooks": results }));

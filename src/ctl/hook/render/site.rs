@@ -13,7 +13,8 @@ use crate::keys_file::{KeysFile, list_parents};
 /// The result of loading each hook, by hook name.
 pub(super) type Hooks = BTreeMap<String, Result<CheckoutHook, CheckoutError>>;
 
-/// The merged content of all keys files. If several files set a key, the last file wins.
+/// The keys and values from all given files, which have the format of `etcdctl apply`. If several
+/// files set a key, the last file wins.
 #[derive(Default)]
 pub(super) struct SiteKeys(BTreeMap<(Api, String), SiteValue>);
 

@@ -46,9 +46,10 @@ pub(crate) struct WantedKeys {
     /// The name of the applied file, used to detect when two files manage the same prefix.
     #[serde(default)]
     pub(crate) file: String,
-    /// The prefixes that hold hook definitions. Hosts run a hook only if its key has a verified
-    /// author. To record one, the apply rewrites any key here that lacks it, even if the value is
-    /// unchanged.
+    /// The prefixes that hold hook definitions.
+    ///
+    /// Hosts run a hook only if its key has a verified author. A key below these prefixes that has
+    /// no verified author is therefore rewritten, even if its value is unchanged.
     #[serde(
         default,
         rename = "hookPrefixes",
@@ -92,8 +93,8 @@ pub(crate) struct PlannedChange {
     /// withholds the values of those keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_secret: bool,
-    /// The prefixes that the applied file no longer lists, but that still hold keys from an earlier
-    /// apply of that file.
+    /// The prefixes that were removed from the file given to `etcdctl apply`, but still hold keys
+    /// that an earlier version of the file wrote.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) dropped_prefixes: Vec<String>,
 }
@@ -118,8 +119,8 @@ pub(crate) struct ApplyRequest {
 }
 
 impl KeyDiff {
-    /// Returns whether a permanent key is rewritten with the same value. Such a write only serves
-    /// to record a verified author for the key.
+    /// Returns whether a key without a TTL or lease is written again with the same value. The only
+    /// purpose of that write is to record a verified author for the key.
     pub(crate) fn is_rewrite(&self) -> bool {
         self.after.is_some()
             && self.before == self.after
@@ -193,7 +194,8 @@ pub(crate) struct HistoryEntry {
     /// Whether the history lacks some of the change's keys or values. If so, the change cannot be
     /// undone.
     pub(crate) is_partial: bool,
-    /// Whether the change includes secret keys, so that its values are sent only on request.
+    /// Whether the change includes secret keys. If so, its values are omitted unless the query asks
+    /// for secrets.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_secret: bool,
     /// The result of applying this change on the hosts. Set only for recent changes whose keys a
@@ -255,7 +257,8 @@ pub(crate) enum ChangeRefusal {
         "hooks from keys need cluster version 6: upgrade all members, run etcdctl cluster-version raise, and apply the hooks again"
     )]
     NoProofs,
-    /// A connection between the host and the members does not authenticate the server.
+    /// Hook definitions would travel over a connection that does not authenticate the server,
+    /// either from the host to a member or between members.
     #[error("hooks from keys need a verified connection, but {0}")]
     Unverified(String),
     #[error(

@@ -88,13 +88,14 @@ pub(crate) struct GroupHost {
     pub(crate) name: String,
     pub(crate) address: Option<String>,
     /// Whether the host has authenticated under its name, and may read the prefix that it loads
-    /// hooks from. Only a trusted host's report can block a change to those hooks.
+    /// hooks from. Only then can the host's report cause a change to those hooks to be refused.
     pub(crate) is_trusted: bool,
     /// The reason why the host currently cannot load updated hook definitions, if any.
     pub(crate) fault: Option<String>,
     /// The names of the hook files on the host's disk. Each overrides a hook of the same name that is stored in a key.
     pub(crate) local_hooks: Vec<String>,
-    /// The keys below the prefix that define the hooks that the host runs.
+    /// The keys that store the definitions of this host's hooks. Only keys below the group's prefix
+    /// are listed.
     pub(crate) hook_keys: Vec<String>,
 }
 

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Api;
 
-/// The name under which host reports and change outcomes list the status of loading hooks from
-/// keys, as if that task were itself a hook.
+/// The name of the pseudo-hook that represents a host's loading of hook definitions from keys. Host
+/// reports and change outcomes list it beside the real hooks.
 pub(crate) const SOURCE_NAME: &str = "hooks-from";
 
 /// A host's report on loading hooks from cluster keys (the `hooks-from` setting).
@@ -17,7 +17,7 @@ pub(crate) struct HookSource {
     pub(crate) prefixes: Vec<String>,
     /// The store index up to which the host has loaded changes to its hook definitions.
     pub(crate) index: u64,
-    /// The reason why the host cannot load further changes of the hook keys.
+    /// The reason why the host cannot load further changes to its hook definitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) fault: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -52,7 +52,7 @@ pub(crate) enum Rejection {
 }
 
 impl RejectedHook {
-    /// Returns a text such as `invalid hook: line 3: unknown key`.
+    /// Formats the kind of rejection and its reason, as in `invalid hook: line 3: unknown key`.
     pub(crate) fn explain(&self) -> String {
         let verdict = match self.kind {
             Rejection::Invalid => "invalid hook",

@@ -8,7 +8,7 @@ use crate::api::Api;
 /// serves it.
 pub(crate) const OWN_RENEWAL_PATH: &str = "/v2/self/renewal";
 
-/// The endpoint at which a daemon sends a list of renewals to a member.
+/// The member's endpoint to which a daemon sends a batch of TTL renewals.
 pub(crate) const RENEWALS_PATH: &str = "/v2/renewals";
 
 /// The maximum number of renewals in one request, and so in one log entry.
@@ -25,7 +25,7 @@ pub(crate) struct Renewal {
     pub(crate) ttl: u32,
 }
 
-/// A member's response to a list of renewals.
+/// A member's response to a batch request that renews the TTLs or leases of announced keys.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RenewalResults {
     /// The index of each key after its renewal, in request order, or `None` if the key was not
@@ -42,8 +42,8 @@ pub(crate) struct RenewalResults {
 pub(crate) struct RenewalReceipt {
     /// The key's index after the renewal.
     pub(crate) index: u64,
-    /// The revision at which any host's drain last changed. It tells the announcer when to check
-    /// whether its own host is drained.
+    /// The revision of the rollout and drain records at which any host's drain last changed. When
+    /// it increases, the announcer checks whether its own host is drained.
     pub(crate) drains: u64,
     /// The time until the announcer should send its next renewal.
     pub(crate) next_ms: u64,

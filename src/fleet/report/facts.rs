@@ -11,8 +11,8 @@ use super::{NAME_BYTES_MAX, clean};
 use crate::api::Api;
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The maximum number of watched keys reported for a hook that watches service announcements, such
-/// as a load balancer's hook.
+/// The maximum number of watched keys that a report lists for one follower. A follower is a hook
+/// that watches service announcements, such as a load balancer's hook.
 const FOLLOWED_KEYS_MAX: usize = 64;
 
 /// The settings and the progress of an announcer.
@@ -89,8 +89,7 @@ pub(crate) struct FollowerFacts {
 pub(crate) struct FollowerQuery {
     pub(crate) api: Api,
     pub(crate) key: String,
-    /// The index or revision that the hooks watching `key` must have applied. It may be higher than
-    /// the index at which `key` changed.
+    /// An index or revision at or after the change of `key` that the hooks must apply.
     pub(crate) index: u64,
 }
 
@@ -120,7 +119,8 @@ impl AnnouncerFacts {
 }
 
 impl FollowerFacts {
-    /// Returns whether the hook sees the changes of a key.
+    /// Returns whether the hook watches `key`, either directly or through a recursive watch on an
+    /// ancestor.
     pub(crate) fn watches(&self, api: Api, key: &str) -> bool {
         let covers = |watched: &String| {
             let Some(rest) = key.strip_prefix(watched.trim_end_matches('/')) else {
@@ -141,7 +141,7 @@ impl FollowerFacts {
     }
 }
 
-/// Truncates and sanitizes the error texts in a hook's progress.
+/// Truncates and sanitizes the error messages in a hook's progress report.
 pub(super) fn bound_progress(progress: &mut HookProgress) {
     let reason = progress.failure.as_mut().map(|failure| &mut failure.reason);
     for text in progress.inability.iter_mut().chain(reason) {
@@ -151,13 +151,14 @@ pub(super) fn bound_progress(progress: &mut HookProgress) {
 
 impl FollowerProgress {
     /// Returns whether every hook that watches the announced key has applied the key's write or
-    /// removal. Withdrawing a service waits for this.
+    /// removal. A service's withdrawal is complete only once this is true.
     pub(crate) fn is_confirmed(&self) -> bool {
         !self.lacks_reports && self.pending.is_empty()
     }
 
-    /// Returns whether each hook that watches the announced key has either applied the key's change
-    /// or is failing. This is enough after announcing a service, but not after withdrawing one.
+    /// Returns whether all hooks that watch the announced key have applied its change, not counting
+    /// failing hooks. An announcer waits for this after adding its key. After removing the key, it
+    /// waits for failing hooks too.
     pub(crate) fn is_confirmed_or_failing(&self) -> bool {
         !self.lacks_reports && self.pending.iter().all(|follower| follower.is_failing)
     }

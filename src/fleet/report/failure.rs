@@ -63,7 +63,8 @@ impl ListedFailure {
     }
 }
 
-/// Escapes control characters in a step's output, and truncates it from the front to fit the size limits.
+/// Escapes control characters in the output of a hook's failed command or check. If the output
+/// exceeds the size limits, keeps only its end.
 pub(crate) fn bound_output(output: &mut StepOutput) {
     clean(&mut output.state, NAME_BYTES_MAX);
     keep_end(&mut output.text, OUTPUT_BYTES_MAX);

@@ -10,11 +10,11 @@ use crate::fleet::hook_keys::{HookSource, RejectedHook, Rejection, SOURCE_NAME};
 /// rejected some of them.
 const INCOMPLETE: &str = "incomplete";
 
-/// The largest number of rejected hooks in a report.
+/// The maximum number of rejected hook definitions that a host lists in its report.
 const REJECTED_MAX: usize = 16;
 
-/// The maximum length of a reported key or prefix. It equals the v2 key limit, because a truncated
-/// key could not be matched to the change that wrote it.
+/// The maximum length of a key or prefix in a report. It is large enough for any v2 key, because a
+/// truncated key could not be matched to the change that wrote it.
 pub(super) const KEY_BYTES_MAX: usize = 4096;
 
 impl HookSource {

@@ -40,7 +40,6 @@ pub(crate) struct RenderingHook {
     pub(crate) hosts: Vec<RenderingHost>,
 }
 
-/// A host that runs a [`RenderingHook`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RenderingHost {
     pub(crate) name: String,

@@ -19,8 +19,8 @@ pub(crate) const INSTANCE_HEADER: &str = "x-oxetcd-instance";
 /// How long after a daemon restart the old process's in-flight requests may still arrive.
 const LATENCY: Duration = Duration::from_secs(1);
 
-/// The maximum number of daemon runs that are remembered per host. At the limit, the least recently
-/// seen run is evicted.
+/// The maximum number of daemon processes that are remembered per host. At the limit, the least
+/// recently seen process is forgotten.
 const INSTANCES_MAX: usize = 256;
 
 /// One daemon process. A restarted daemon is a new instance.

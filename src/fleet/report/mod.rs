@@ -35,7 +35,8 @@ pub(crate) use crate::fleet::hook_keys::HookSource;
 pub(crate) use crate::fleet::rollout::StepOutput;
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The endpoint that serves the view of all hosts, and that receives the reports of workers and standbys.
+/// The endpoint that lists the status of all hosts. Workers and standbys also send their reports to
+/// it.
 pub(crate) const FLEET_PATH: &str = "/v2/fleet";
 
 /// The endpoint that lists the keys that hooks use as templates.
@@ -79,7 +80,8 @@ pub(crate) const DEAD: &str = "dead";
 /// The state of a hook that has nothing to do.
 pub(crate) const UP_TO_DATE: &str = "up to date";
 
-/// The state of an item whose process or host has not reported recently.
+/// The state shown for a hook, service or other report entry if its process or host has not
+/// reported recently.
 pub(crate) const UNKNOWN: &str = "unknown";
 
 /// The maximum total size of one host's status items, encoded as JSON.
@@ -161,7 +163,8 @@ pub(crate) struct Item {
     /// for, such as a load balancer's hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
-    /// The keys and the progress of a state hook. Agents and daemons older than 0.4.0 omit them.
+    /// The watched keys and the progress of a state hook. `None` if the hook's process or the
+    /// daemon runs a release older than 0.4.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) progress: Option<HookProgress>,
     /// The last failure of a state hook.
@@ -230,8 +233,8 @@ pub(crate) struct Report {
     /// The daemon's [`instance::Instance`] id, which distinguishes daemons that started in the same millisecond.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) instance: Option<u64>,
-    /// The digest of the host's machine id. It maps a holder of the reboot lock to this host,
-    /// because locksmith (CoreOS's reboot manager) records only machine ids.
+    /// The digest of the host's machine id, used to find out which host holds the reboot lock.
+    /// locksmith (CoreOS's reboot manager) records only the holder's machine id, and not its name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) machine: Option<u64>,
     /// Whether the daemon started so recently that some local hooks and announcers may not have
@@ -250,7 +253,8 @@ pub(crate) struct Report {
     pub(crate) items: Items,
 }
 
-/// A worker whose enrolment a member has refused, or a standby that was refused because of its name.
+/// A host that a member has refused: either a worker that tried to enrol, or a standby whose name
+/// was not accepted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RefusedHost {
     pub(crate) name: String,
@@ -319,8 +323,8 @@ impl Item {
         }
     }
 
-    /// Marks this item's status as stale by setting it to `state`. The last reported status moves
-    /// into the detail text.
+    /// Replaces this item's stale state with `state`. The last reported state moves into the detail
+    /// text.
     fn outdate(&mut self, state: &str, level: Level) {
         if self.state != state {
             self.detail = format!("last reported: {}", self.describe());
@@ -390,8 +394,8 @@ impl Items {
         ]
     }
 
-    /// Copies each item of `earlier` that `self` lacks into `self`, with its state set to unknown.
-    /// Items that `self` already has are removed from `earlier`.
+    /// Carries over the items of the `earlier` report that are missing from `self`, except locks,
+    /// and marks their state as unknown. Afterwards, `earlier` contains only those items.
     fn inherit(&mut self, earlier: &mut Self) {
         // Do not copy locks from the earlier report, because they may have been released since.
         earlier.locks.clear();
@@ -435,9 +439,11 @@ impl Report {
         self.items.bound();
     }
 
-    /// Fills this report with the hooks and services from `earlier` that have not reported since
-    /// the daemon started, and marks their state as unknown. This keeps a restart from hiding
-    /// faults. Does nothing once the daemon has finished starting.
+    /// Copies the hooks and services that have not reported since the daemon started from the
+    /// host's `earlier` report, and marks their state as unknown. Without these entries, a daemon
+    /// restart would hide their faults.
+    ///
+    /// Does nothing once the daemon has finished starting.
     fn inherit(&mut self, earlier: &Self) {
         if !self.is_starting || earlier.started > self.started {
             return;

@@ -50,8 +50,8 @@ impl Notices {
         lines
     }
 
-    /// Limits the number and length of the warnings and of the notices about externally changed
-    /// files, so that they fit in a host report. Keeps the newest file notices.
+    /// Limits the number and length of the warnings and [`Drift`] notices, so that they fit in a
+    /// host report. Keeps the newest drift notices.
     pub(super) fn bound(&mut self) {
         if self.warnings.len() > NOTICES_MAX {
             let more = self.warnings.split_off(NOTICES_MAX - 1).len();

@@ -1,6 +1,8 @@
-//! The reports that one member knows: from the hosts that poll it, and from the other members.
+//! Stores the host reports that this member has received, either directly from hosts or through
+//! other members.
 //!
-//! The more recent entry for a name wins. Members exchange ages instead of timestamps, so their clocks need not agree.
+//! If two entries have the same host name, the newer one is kept. Members exchange the age of an
+//! entry instead of its timestamp, so their clocks need not agree.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -117,13 +119,13 @@ impl Table {
     ) -> Result<(), Full> {
         let name = report.name.clone();
 
-        // Detect two daemons that use the same host name. Both must hold:
+        // Assume that two daemons use the same host name if both of these conditions hold:
         //
         // - The stored report comes from a daemon that started later than the sender.
         // - That daemon was heard from while the sender was already running.
         //
-        // The first test alone would also match a single daemon that restarted after its clock was
-        // set back.
+        // The first condition alone would also match a single daemon that restarted after its clock
+        // was set back.
         let overlap = uptime.map_or(SILENCE, |uptime| uptime.min(SILENCE));
         let is_contested = self.entries.get(&name).is_some_and(|entry| {
             let is_later = |(_, other): &(u64, Arc<Report>)| {
@@ -183,10 +185,10 @@ impl Table {
             .is_some_and(|entry| entry.is_contested(now))
     }
 
-    /// Returns whether a standby called `name` has sent a report in the last `within`.
+    /// Returns whether the host `name` is a standby whose last report is less than `within` old.
     ///
-    /// A recent report from a member of that name counts too, because the member may just have been
-    /// removed and become a standby.
+    /// Also returns true if the host has recently reported as a member, because it may just have
+    /// been removed and become a standby.
     pub(crate) fn has_standby(&self, name: &str, within: Duration, now: Instant) -> bool {
         self.entries.get(name).is_some_and(|entry| {
             match entry.report.as_ref().map(|(_, report)| report.role) {
@@ -243,11 +245,12 @@ impl Table {
         })
     }
 
-    /// Merges a host's entry from another member into this table. Returns the host's name if its
-    /// full report must be fetched.
+    /// Merges a host's entry, received from another member, into this table. Returns the host's
+    /// name if its full report must be fetched.
     ///
-    /// `asked` is the time at which this member requested the entry. The entry's ages are counted
-    /// back from that time, so that network delay never makes a report look newer than it is.
+    /// `asked` is the time at which this member requested the entry. The report's timestamp is
+    /// computed as `asked` minus its age, so that network delay never makes the report look newer
+    /// than it is.
     pub(crate) fn merge(&mut self, shared: SharedEntry, asked: Instant) -> Option<String> {
         if !is_valid_name(&shared.name) {
             return None;
@@ -289,9 +292,9 @@ impl Table {
             return Some(shared.name);
         }
 
-        // Ignore a full table, because this report was only relayed by another member. The
-        // reporting host still gets an error once the member that it contacts directly has a full
-        // table too.
+        // Ignore the error of a full table, because the report was only relayed by another member.
+        // The reporting host gets its own error if the member that it contacts directly has no room
+        // either.
         let report = shared.digest.zip(shared.report);
         let _ = self.insert(shared.name, heard, contested, report, shared.is_proven);
         None
@@ -359,7 +362,8 @@ impl Entry {
     }
 
     fn share(&self, name: &str, now: Instant) -> SharedEntry {
-        // Round the age up, so that an entry never gets younger by passing between members.
+        // Round the age up, so that relaying an entry between members never makes it look more
+        // recent.
         let to_age =
             |time: Instant| u64::try_from((now - time).as_millis() + 1).unwrap_or(u64::MAX);
         SharedEntry {

@@ -45,7 +45,8 @@ pub(crate) struct View {
 pub(crate) struct RebootHolder {
     pub(crate) machine_id: String,
     pub(crate) host: Option<String>,
-    /// The locksmith group of the lock, or `None` for the default group.
+    /// The group whose reboot lock is held, or `None` for the default group. Groups are a feature
+    /// of locksmith, CoreOS's reboot manager.
     pub(crate) group: Option<String>,
     #[serde(skip)]
     pub(crate) is_worker: bool,
@@ -103,7 +104,7 @@ pub(crate) enum Presence {
     Revoked,
 }
 
-/// The enrolment of a worker with managed TLS.
+/// The details of how a worker enrolled in a cluster that uses managed TLS.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Enrolment {
     pub(crate) role: String,

@@ -42,7 +42,6 @@ pub(crate) enum FleetRequest {
         host: String,
         group: Option<Group>,
     },
-    /// Pauses or unpauses a rollout.
     Pause {
         group: Group,
         is_paused: bool,
@@ -50,8 +49,8 @@ pub(crate) enum FleetRequest {
 }
 
 /// A request to change the replicated state of rollouts, drains and reboots. Below cluster version
-/// 6, the request itself is written to the Raft log. Later versions log the leader's decision
-/// instead.
+/// 6, the request itself is written to the Raft log. From version 6 on, the leader's decision is
+/// written instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[expect(
@@ -86,8 +85,9 @@ pub(crate) enum Change {
         /// The host's announced keys. `None` below cluster version 5, or if the caller is not authenticated as the host.
         services: Option<Vec<String>>,
     },
-    /// Removes a host from all rollouts, and ends its drains. A rollout that the host has halted
-    /// normally stays halted for the remaining hosts.
+    /// Removes a host from all rollouts, and ends its drains. If the host's failure has halted a
+    /// rollout, the halt normally stays in effect. One exception is a failure of a hook that had
+    /// never succeeded on that host.
     Forget(String),
     Reboot(RebootRequest),
     /// Revokes a host's turns and its queued reboot, so that no other host waits for it.

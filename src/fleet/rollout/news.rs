@@ -25,7 +25,8 @@ pub(crate) struct HookFacts {
     /// The keys of the services that the host announces. The member that receives this request
     /// moves the list to [`StepOrigin::services`].
     pub(crate) services: Vec<String>,
-    /// The last value of [`QueueStatus::probe`] for which the hook has reread its file and keys.
+    /// The last request to reread its file and keys that the hook has completed. A request is
+    /// identified by its [`QueueStatus::probe`] value.
     pub(crate) confirmed: u64,
     pub(crate) has_never_passed: bool,
     /// Whether the hook's last change failed and was not rolled back. If so, the hook's service is
@@ -34,8 +35,8 @@ pub(crate) struct HookFacts {
     /// Whether the hook ran its command with the rendered files, and then stayed healthy for its `healthy-for` period.
     pub(crate) has_held: bool,
     pub(crate) failed_step: String,
-    /// The last output lines of the failed step. Only hooks of release 0.3.0 send this field, and a
-    /// member of that release writes it to the Raft log.
+    /// The last output lines of the failed step. Only hosts that run release 0.3.0 send this field.
+    /// Members that run 0.3.0 write it to the Raft log.
     pub(crate) output: String,
     /// The failed step's output, as sent by agents newer than 0.3.0. The receiving member clears
     /// this field, so the output never reaches the Raft log.
@@ -62,12 +63,12 @@ pub(crate) struct StepOutput {
     pub(crate) text: String,
     /// The last journal lines of the units in the hook's `services`.
     pub(crate) journal: String,
-    /// Whether the hook has `show-output: readers`, which shows this output to users who may read
-    /// the hook's keys. If false, only root may read it.
+    /// Whether users with read access to the hook's keys may see this output (`show-output:
+    /// readers`). If false, only root may see it.
     pub(crate) is_for_readers: bool,
 }
 
-/// Omits the text, so that no log line can contain it.
+/// Omits the step's output, which may contain secrets, so that it cannot reach the logs.
 impl fmt::Debug for StepOutput {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("StepOutput")
@@ -135,8 +136,8 @@ pub(crate) struct QueueStatus {
     /// if the hook has no turn, and `None` below cluster version 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) terms: Option<TurnTerms>,
-    /// The digest of the keys that last succeeded on all hosts. A rollback restores the files
-    /// rendered from those keys. Watch responses omit this field.
+    /// The digest of the last key values that all hosts applied successfully. A rollback restores
+    /// the files rendered from those values. Watch responses omit this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) proven: Option<String>,
     /// Whether a service went down after the host applied its change. `None` below cluster version
@@ -149,13 +150,12 @@ pub(crate) struct QueueStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct TurnTerms {
-    /// The keys of the services that the hook may withdraw before running its command, because
-    /// another instance can take their traffic. They are in the normalized form that
-    /// `to_service_keys` returns.
+    /// The keys of the services for which another instance can take over the traffic. The hook may
+    /// withdraw these services before running its command. The keys are normalized by
+    /// `to_service_keys`.
     pub(crate) replaceable: Vec<String>,
-    /// Whether a service that may be unrelated to the hook was down on the host before the turn. If
-    /// so, the hook runs `verify` before the change, to learn whether its own service was already
-    /// down.
+    /// Whether some service on the host was down before the turn, and it is unknown whether that
+    /// service is the hook's own. If so, the hook runs `verify` before the change to find out.
     pub(crate) is_degraded: bool,
     /// Whether root has overridden the safety checks, so that the change proceeds even if a load balancer's hook is failing.
     pub(crate) is_overridden: bool,
@@ -169,8 +169,8 @@ pub(crate) struct ListedBlocker {
     /// A stable identifier for the cause of the wait, such as `last-instance`.
     pub(crate) kind: String,
     pub(crate) reason: String,
-    /// Whether the host will stay blocked until something is repaired or an operator steps in,
-    /// because no pending turn will unblock it.
+    /// Whether the host will stay blocked until something is repaired or an operator intervenes.
+    /// False if a pending turn will unblock the host.
     pub(crate) is_stuck: bool,
     /// The command that an operator can run to unblock the host.
     pub(crate) command: Option<String>,
@@ -228,8 +228,8 @@ pub(crate) enum OutCause {
     Drained,
 }
 
-/// The parameters that make a reboot's drain request wait in the queue until the host can safely go
-/// down.
+/// The parameters for joining the reboot queue, in which a host waits until it can safely go down.
+/// They are sent with the host's drain request.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct RebootQueueing {
@@ -237,7 +237,8 @@ pub(crate) struct RebootQueueing {
     pub(crate) is_overdue: bool,
 }
 
-/// A request to drain a host for a reboot. If `reason` is `None`, it cancels the queued reboot instead.
+/// A request to drain a host for a reboot. With `reason: None`, the request cancels the host's
+/// queued reboot instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RebootRequest {
     pub(crate) host: String,
@@ -251,16 +252,17 @@ pub(crate) struct RebootRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RolloutQuery {
-    /// Additional key prefixes. Rollouts whose keys overlap one of them are listed too. A prefix is
-    /// ignored unless the caller may read it.
+    /// The key prefixes that extend the listing. By default, a rollout is listed only if the caller
+    /// may read one of its keys. It is also listed if its keys overlap one of these prefixes, and
+    /// the caller may read that prefix.
     pub(crate) prefixes: Vec<(Api, String)>,
     /// The rollouts whose hosts should reread their hook files and keys, and confirm that they are up to date.
     pub(crate) probe: Vec<Group>,
 }
 
 impl StepTrust {
-    /// Returns whether the sender is trusted. An untrusted sender can only make hosts in its own
-    /// rollout wait.
+    /// Returns whether the sender is trusted, because it is authenticated or access control is off.
+    /// An untrusted sender can delay only the hosts in its own rollout.
     pub(crate) fn is_trusted(self) -> bool {
         self != Self::Unproven
     }

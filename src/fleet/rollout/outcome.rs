@@ -20,8 +20,8 @@ pub(crate) enum ChangeOutcome {
     InProgress,
     Succeeded,
     Failed {
-        /// The possible causes of the failure. The failed change itself is listed only if it may be
-        /// to blame.
+        /// The possible causes of the failure. This change is not always among them, because a hook
+        /// can fail for an unrelated reason.
         suspects: Vec<Suspect>,
         undo: AutomaticUndo,
     },
@@ -133,11 +133,13 @@ pub(crate) struct ProgressQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct ChangeProgress {
-    /// The outcome of the queried change. `None` if no hook watches a changed key, or if the query was for prefixes.
+    /// The outcome of the queried change. `None` if no hook watches a changed key, or if the query
+    /// asked about key prefixes instead of one change.
     pub(crate) outcome: Option<ChangeOutcome>,
     /// The ID of the later change that undid the queried change.
     pub(crate) undone_by: Option<u64>,
-    /// The progress of each hook: current while the change is in progress, and frozen once its outcome is final.
+    /// The progress of each hook. Once the change's outcome is final, this shows the recorded
+    /// results instead of the live state.
     pub(crate) hooks: Vec<HookResult>,
     /// Whether any of the listed hooks is currently rolling back.
     pub(crate) is_rolling_back: bool,

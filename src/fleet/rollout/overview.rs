@@ -60,7 +60,7 @@ pub(crate) struct ListedOut {
 pub(crate) struct ListedReboot {
     pub(crate) host: String,
     pub(crate) waits_for: Option<Obstacle>,
-    /// The exact cause of the wait, from cluster version 6 on.
+    /// The exact reason why the reboot is waiting. Always `None` below cluster version 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) blocker: Option<ListedBlocker>,
 }
@@ -80,7 +80,8 @@ pub(crate) struct ListedRollout {
     /// The union of the keys that the participating hooks watch.
     #[serde(default)]
     pub(crate) keys: Vec<String>,
-    /// The revision at which hosts were last asked to reread their hook files and keys.
+    /// The revision of the rollout and drain records at which hosts were last asked to reread their
+    /// hook files and keys.
     #[serde(default)]
     pub(crate) probe: u64,
     /// The Unix time, in seconds, at which an operator paused the rollout.
@@ -107,9 +108,11 @@ pub(crate) struct ListedHalt {
     pub(crate) is_output_withheld: bool,
     #[serde(default)]
     pub(crate) is_proven: bool,
-    /// Whether a new or edited hook file is to blame. The keys are not, because they work with a
-    /// different hook file. If set, the halt blocks only the hosts that have the failed file, or a
-    /// file suspected of the same mistake.
+    /// Whether the failure is blamed on a new or edited hook file. This is the case if the same
+    /// keys work with a different hook file.
+    ///
+    /// The halt then blocks only the hosts that have the failed file, or a file suspected of the
+    /// same mistake.
     #[serde(default)]
     pub(crate) is_of_file: bool,
     /// The `etcdctl` command that ends the halt, for display in the web console.
@@ -158,8 +161,8 @@ pub(crate) struct ListedHost {
     pub(crate) is_proven: bool,
     #[serde(default)]
     pub(crate) has_never_passed: bool,
-    /// The revision of the latest request to reread the hook file and keys
-    /// ([`ListedRollout::probe`]) that this host has carried out.
+    /// The last value of [`ListedRollout::probe`] that this host has acknowledged. Each new value
+    /// asks the hosts to reread their hook files and keys.
     #[serde(default)]
     pub(crate) confirmed: u64,
     /// The digest of the host's hook file.
@@ -188,8 +191,8 @@ pub(crate) struct OwnRecords {
     /// The rollouts in which the host holds a turn and is currently running its command.
     #[serde(default)]
     pub(crate) running: Vec<Group>,
-    /// The keys of the host's services that have failed over to another host, and so need not come
-    /// back. The keys are normalized by `to_service_keys`.
+    /// The keys of this host's services that have failed over to another host. This host need not
+    /// announce them again. The keys are normalized by `to_service_keys`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) taken_over: Vec<String>,
     /// The service keys that load balancers and other watching hooks must drop before the host
@@ -246,7 +249,7 @@ impl From<OwnRecords> for HostDrains {
     }
 }
 
-/// The name of the caller's host.
+/// The response that tells a caller the name of its own host.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct OwnName {
     pub(crate) host: String,

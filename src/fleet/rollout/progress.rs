@@ -17,8 +17,7 @@ pub(crate) struct KeyScope {
     pub(crate) recursive: bool,
 }
 
-/// The progress of a state hook in applying its keys. Progress is measured in v2 indexes or v3
-/// revisions, each of which identifies one version of those keys.
+/// The progress of a state hook in applying its keys, measured in v2 indexes or v3 revisions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct HookProgress {

@@ -14,7 +14,7 @@ pub(crate) struct Note {
 }
 
 impl Note {
-    /// Returns the key that stores the description of the lock holder with machine ID `id`.
+    /// Returns the key that stores the `Note` about the host whose machine ID is `id`.
     pub(crate) fn key(id: &str) -> String {
         format!("{DIRECTORY}/hosts/{id}")
     }

@@ -143,8 +143,8 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// Returns whether the request reports a failure that the host is about to roll back. The
-    /// rollback waits for the response.
+    /// Returns whether the request reports a failure that the host is about to roll back. This is
+    /// urgent, because the host waits for the response before it starts the rollback.
     pub(crate) fn is_urgent(&self) -> bool {
         matches!(self.step, RolloutStep::Failed { phase, .. } if phase == Phase::RollingBack)
     }
@@ -185,8 +185,9 @@ pub(crate) enum Cause {
 pub(crate) struct DrainOrder {
     pub(crate) cause: Cause,
     pub(crate) reason: Option<String>,
-    /// Set if the drain is for a reboot that goes through the cluster's queue, which needs cluster
-    /// version 5. With a `reason`, the host joins the queue. Without one, it leaves the queue.
+    /// The parameters for a reboot that waits in the cluster's queue. Needs cluster version 5 or
+    /// later. The request joins the queue if `reason` is set, and leaves the queue if `reason` is
+    /// `None`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) queue: Option<RebootQueueing>,
     /// The latest revision of the rollout and drain records that the sender has seen. Defaults to
@@ -201,8 +202,8 @@ pub(crate) struct Response {
     /// its next request.
     pub(crate) revision: u64,
     pub(crate) verdict: Verdict,
-    /// The sender's status in the rollout queue. `None` below cluster version 5, or if the sender
-    /// runs release 0.2.0.
+    /// The requester's status in the rollout queue. `None` below cluster version 5, or if the
+    /// requester runs release 0.2.0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) news: Option<QueueStatus>,
     /// The exact reason why the sender must wait. `verdict` gives only an approximate reason, in a
@@ -231,7 +232,8 @@ impl Response {
 pub(crate) enum Verdict {
     /// The request was carried out. A host that asked for a turn may begin its change.
     Accepted,
-    /// The request was based on a stale revision. The sender may retry with the revision from the response.
+    /// The request was based on a stale revision of the rollout and drain records. The sender may
+    /// retry with the revision from the response.
     Outdated,
     Wait(Obstacle),
 }
@@ -256,8 +258,10 @@ pub(crate) enum Obstacle {
     Recursive { host: String },
     /// The requesting host is drained for a reboot.
     Rebooting,
-    /// `host` is out of service, and the `at-once` limit allows no more hosts to be taken out. If
-    /// another hook is running on the requesting host, `host` is the requesting host itself.
+    /// `host` is out of service, and the `at-once` limit allows no more hosts to go down.
+    ///
+    /// Also used if the requesting host must wait for another of its own hooks. `host` then names
+    /// the requesting host.
     Out { host: String, cause: OutCause },
     /// The requester runs the last announced instance of `service`. It must wait until the instance
     /// on `host` is back in service.
@@ -285,7 +289,8 @@ impl Obstacle {
         }
     }
 
-    /// Returns the `etcdctl` command that ends the wait by releasing the blocking host, if a release would help.
+    /// Returns the `etcdctl rollout release` command that lets the fleet continue without the
+    /// blocking host. Returns `None` if that command would not remove this obstacle.
     pub(crate) fn advice(&self) -> Option<String> {
         match self {
             Self::Busy { host, .. }

@@ -37,10 +37,10 @@ pub(crate) struct View {
     pub(crate) gap: Option<Gap>,
 }
 
-/// The part of a hook's keys that a host may not read or watch.
+/// The part of a hook's keys that a host lacks permission to read or watch.
 ///
-/// Such a host computes a different digest of the keys than other hosts do. Reporting the gap keeps
-/// the cluster from mistaking that digest for a new change.
+/// A host with a gap computes a different digest of the keys than other hosts do. It reports the
+/// gap, so that the cluster does not mistake that digest for a new change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Gap {
@@ -68,15 +68,16 @@ impl View {
         }
     }
 
-    /// Builds [`View::state`] by joining two digests of the watched keys. `values` ignores
-    /// directories, and `listing` includes them. Both are truncated to fit the limit of 64 bytes.
+    /// Builds [`View::state`] from two digests of the watched keys: `values` ignores directories,
+    /// and `listing` includes them. Truncates both, because the cluster accepts a digest of at most
+    /// 64 bytes.
     pub(crate) fn to_state(values: &str, listing: &str) -> String {
         format!("{values:.32}+{listing:.31}")
     }
 
     /// Returns whether both versions have the same keys and values.
     ///
-    /// Ignores empty directories, because hosts may disagree about them. Writing a hidden v2 key
+    /// Ignores empty directories, because a host can miss their creation: writing a hidden v2 key
     /// creates its parent directories without a watch event.
     pub(crate) fn has_values_of(&self, other: &Self) -> bool {
         self.state.split('+').next() == other.state.split('+').next()

@@ -11,16 +11,17 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, View};
 
-/// The idle time after which a rollout ends without the hosts that never requested a turn, for
-/// example because their hook is stopped.
+/// How long an idle rollout waits for hosts that have not requested a turn, for example because
+/// their hook is stopped. After this time, the rollout ends without them.
 const QUIET_LIMIT: Duration = Duration::from_secs(60);
 
-/// The maximum time after a drain has ended for which the host still occupies one of the `at-once`
-/// slots. After that, a service that is still down is treated as an ordinary failure.
+/// The time that a host's services get to come back after its drain has ended. Meanwhile, the host
+/// still counts towards the `at-once` limit. A service that stays down for longer is treated as an
+/// ordinary failure.
 const RETURN_LIMIT: Duration = Duration::from_secs(15);
 
-/// Marks each rollout that has completed as finished. Also marks hosts that have returned from a
-/// drain as back in service.
+/// Ends each rollout that has no work left. Also marks hosts that have returned from a drain as
+/// back in service.
 pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 

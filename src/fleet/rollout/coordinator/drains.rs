@@ -13,15 +13,16 @@ pub(super) struct Drain<'a> {
     pub(super) cause: Cause,
     pub(super) reason: Option<&'a str>,
     pub(super) seen: u64,
-    /// Whether the sender is trusted to make other hosts' turns and reboots wait for this drain.
+    /// Whether the sender of the request is trusted. Only a trusted sender's drain makes the turns
+    /// and reboots of other hosts wait.
     pub(super) is_trusted: bool,
     /// Whether the operator has forced the drain. A forced drain proceeds even if it causes an
     /// outage.
     pub(super) is_forced: bool,
 }
 
-/// Begins a drain if `drain.reason` is set, and ends it otherwise. A new drain must first pass the
-/// safety checks.
+/// Drains a host or, if `drain.reason` is `None`, ends the host's drain. Before a new drain begins,
+/// checks that the host's services can safely go down.
 pub(super) fn set_drain(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -157,9 +158,9 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     }
 
     state.update_host(host, |record| {
-        // After `rollout release`, other hosts no longer wait for this host. Do not make them wait
-        // again just because its reboot has ended, or because it reboots during an operator's
-        // drain.
+        // `rollout release` tells the other hosts to stop waiting for this host. Keep that in
+        // effect when this host finishes a reboot, or begins a reboot while an operator has drained
+        // it.
         let is_released = record
             .absence
             .as_ref()

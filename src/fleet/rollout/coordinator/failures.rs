@@ -11,8 +11,9 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 
-/// The number of seconds by which another host's failure may precede this host's failure and still
-/// count as simultaneous.
+/// The time window for counting service failures on two hosts as simultaneous, which suggests a
+/// shared outage rather than a bad change. The other host may have failed up to this many seconds
+/// earlier.
 const SIMULTANEOUS_SECONDS: u64 = 30;
 
 /// The name of the hook step that waits for the host's services to be announced again.
@@ -30,8 +31,8 @@ pub(super) struct FailureReport<'a> {
 /// The numbers of failing and healthy instances of a service, on hosts that the change has not reached.
 #[derive(Default)]
 pub(super) struct PeerCount {
-    /// The number of failing instances. It excludes those that were already failing well before the
-    /// changed host's instance failed.
+    /// The number of failing instances. An instance is not counted if it was failing well before
+    /// the service failed on the host that applied the change.
     pub(super) failing: usize,
     pub(super) passing: usize,
 }
@@ -129,9 +130,10 @@ pub(super) fn record_lost_service(
         return;
     };
 
-    // A failure with known-good values usually means that the host was returning to older values.
-    // But if all hosts still run the newest known-good values, no key has changed. The turn must
-    // then have applied a local edit of the hook, so blame that edit.
+    // Check whether the keys have changed at all. They have not if `view` has the newest known-good
+    // values, and all other hosts run those values too. The turn must then have applied a local
+    // edit of the hook, so blame that edit. In other cases, known-good values usually mean that the
+    // host was returning to an earlier version.
     let has_same_values = rollout
         .known_good
         .first()
@@ -199,7 +201,7 @@ pub(super) fn count_failing_peers(
 }
 
 /// Returns whether the instance `peer` failed after its host applied the change being rolled out.
-/// This also detects failures after a reboot, when the rollout no longer monitors the instance.
+/// Works even if the rollout has stopped monitoring the instance, as it does after a reboot.
 fn fails_with_change(state: &FleetState, group: &Group, peer: &Member<'_>) -> bool {
     state
         .participant(peer.host, group)
@@ -225,8 +227,8 @@ fn may_have_harmed(participant: &Participant, peer: &Member<'_>) -> bool {
     let has_failed_turn =
         participant.state.failure().is_some() && participant.set_aside() != Some(SetAside::WasDown);
 
-    // Also suspect the hook if the instance's current failure started after the change began,
-    // regardless of any failure before the turn.
+    // Also suspect the hook if the instance's current failure started after the change began. This
+    // applies even if the service had also been down before the turn.
     let has_failed_anew = (participant.has_turn() || participant.state.failure().is_some())
         && participant.has_failed_since_change(peer.key, peer.instance);
 
@@ -251,9 +253,9 @@ fn assign_blame(
         .others(host)
         .any(|(_, other)| other.has_passed_with(view));
     if participant.hook.is_new && runs_elsewhere {
-        // The values work on other hosts, so do not blame them. If this host had a working service
-        // and is rolling back, continue the rollout without the host. It would otherwise retry
-        // forever, and restart that service each time.
+        // Do not blame the values, because they work on other hosts. If this host had a working
+        // service and is rolling back, continue the rollout without the host. Otherwise the host
+        // would retry forever, and restart its service each time.
         let has_live_service = participant
             .state
             .turn()
@@ -274,9 +276,9 @@ fn assign_blame(
         let was_down = match turn.availability {
             Availability::Up => false,
             Availability::Degraded => report.facts.was_failing == Some(true),
-            // All announced services were down before the change. If the hook's `verify` passed
-            // anyway, the hook must manage some other service that was working. Do not count the
-            // host as down in that case.
+            // All announced services were down before the change. Count the host as down unless
+            // `verify` was passing at that time. A passing `verify` shows that the hook manages
+            // some other service, which was working.
             Availability::Down => report.facts.was_failing != Some(false),
         };
         let is_excused = was_down || fails_only_from_other_hooks(state, participant, report);
@@ -323,7 +325,9 @@ fn assign_blame(
     }
 }
 
-/// Returns whether the turn failed only because it waited for services that another hook on the same host has broken.
+/// Returns whether other hooks on the same host are the sole cause of this turn's failure. They are
+/// if the turn failed while waiting for services to come back, and those hooks broke every missing
+/// service.
 fn fails_only_from_other_hooks(
     state: &FleetState,
     participant: &Participant,

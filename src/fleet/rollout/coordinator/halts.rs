@@ -8,9 +8,9 @@ use crate::fleet::rollout::state::{
 use crate::fleet::rollout::{ListedHalt, Obstacle, Phase, View};
 
 impl Rollout {
-    /// Returns the halt, if any, that forbids `host` to apply `view`. This is for clients, such as
-    /// CI, which are not registered in the rollout. For registered hosts, use
-    /// [`Self::find_prohibition`], which allows more exceptions.
+    /// Returns the halt, if any, that forbids `host` to apply the key values in `view`. This is for
+    /// clients that are not registered in the rollout, such as CI. For a registered host, use
+    /// [`Self::find_prohibition`], which exempts the host from a halt in more cases.
     pub(crate) fn find_halt(&self, host: &str, view: &View) -> Option<Obstacle> {
         self.halts()
             .find(|halt| halt.blocks(view) && !halt.exempts(host, view))
@@ -29,8 +29,8 @@ impl Rollout {
         let wanted = request.wanted.as_ref()?;
         let hook = &participant.hook;
 
-        // Let a broken host retry the failed values despite a halt. `is_retry` is set only if the
-        // host has nothing to roll back to.
+        // Let a host retry the failed values despite a halt if it has nothing to roll back to
+        // (`is_retry`).
         let is_released = participant.priority == Priority::Released && !hook.is_new;
         if request.is_retry && !is_released {
             return None;
@@ -58,7 +58,8 @@ impl Rollout {
         })
     }
 
-    /// Returns whether a new host is requesting the good values that other hosts already run. Such a request bypasses halts.
+    /// Returns whether a new host is asking to apply key values that already work on other hosts.
+    /// Halts do not block this request.
     pub(super) fn wants_fleet_values(&self, participant: &Participant) -> bool {
         let Some(wanted) = participant.wanted() else {
             return false;
@@ -123,11 +124,12 @@ impl Rollout {
         let hook = failed.map(|failed| failed.hook.clone()).unwrap_or_default();
 
         // If a new or edited hook file may have caused the failure, also suspect the new or edited
-        // hook files on other hosts. Do not require equal digests, because the files may contain
-        // host-specific paths.
+        // hook files on other hosts. Suspect them even if they differ from the failed file, because
+        // the difference may be only a host-specific path.
         let suspect_files = match self.active_halt() {
-            // Keep the earlier suspects if the same hook file failed again on this host. A new list
-            // would include files that have been corrected since.
+            // If the same hook file has failed again on this host, reuse the earlier list of
+            // suspect files. Rebuilding the list would add the files that have been corrected
+            // since, because those count as edited too.
             Some(earlier) if earlier.host == host && earlier.hook.file == hook.file => {
                 earlier.suspect_files.clone()
             }
@@ -197,7 +199,8 @@ impl Rollout {
             return;
         }
 
-        // Check whether another host has already seen corrected values. Compare only hooks that read the same keys.
+        // If another host has already seen newer and different values, record them in the halt as
+        // the presumed fix. Consider only hooks that read the same keys.
         let is_recursive = self.participants.values().any(|other| other.hook.recursive);
         for other in self.participants.values() {
             if other.hook.recursive == is_recursive && other.hook.keys == new.hook.keys {
@@ -207,11 +210,11 @@ impl Rollout {
         self.halt(new);
     }
 
-    /// Halts the rollout for a suspected mistake in a new hook file. Called when a new hook fails
-    /// with values that work on other hosts.
+    /// Halts the rollout because a new hook file probably has a mistake. Called when a new hook
+    /// fails with values that work on other hosts.
     ///
-    /// The halt blocks only the hosts that have the same hook file, or another new hook file that
-    /// has not run yet.
+    /// The halt blocks a host only if its hook file equals the failed one, or is also new and has
+    /// not run yet.
     pub(super) fn halt_first_files(&mut self, halt: Halt) {
         let are_values_halted = self.active_halt().is_some_and(|active| !active.is_of_file);
         if halt.suspect_files.is_empty() || are_values_halted {
@@ -227,8 +230,8 @@ impl Rollout {
     /// Re-evaluates the halt after `host` has successfully applied `view`, a version of the keys.
     /// `before` is the host's previous record.
     ///
-    /// If the values that caused the halt have now succeeded, the halt may end. It may also remain
-    /// only for hosts whose hook file could have caused the failure.
+    /// Does nothing unless `view` has the values that caused the halt. If it does, the halt may
+    /// end, or be narrowed to the hosts whose hook files are suspected of the failure.
     pub(super) fn reconsider_halt(&mut self, host: &str, before: &Participant, view: &View) {
         let Some(mut halt) = self
             .active_halt()
@@ -239,9 +242,9 @@ impl Rollout {
         };
 
         if halt.host != host {
-            // Another host caused the halt, but the same values have now succeeded on `host`. End
-            // the halt if the other host's hook had never succeeded, because the fault then lies
-            // with that host.
+            // The values that failed on `halt.host` have now succeeded on `host`. If the hook had
+            // never succeeded on `halt.host`, blame that host instead of the values, and end the
+            // halt.
             if halt.hook.is_new && !halt.is_of_file {
                 self.end_halt();
             }
@@ -256,9 +259,9 @@ impl Rollout {
             return;
         }
 
-        // If the host recovered by reverting an edit of its hook file, that edit may have caused
-        // the halt. Other hosts with an edited hook file may have the same mistake, so mark their
-        // files as suspect, which keeps those hosts halted.
+        // If the host recovered by reverting an edit of its hook file, the edit may have caused the
+        // halt. Other hosts with an edited hook file may have the same mistake. Mark their files as
+        // suspect, so that the halt keeps blocking those hosts.
         let was_reverted =
             before.passed_file == before.hook.file || halt.cause == HaltKind::LostService;
         if was_reverted && !halt.is_of_file {
@@ -273,9 +276,9 @@ impl Rollout {
                 ..halt
             });
         } else if halt.view.state != view.state {
-            // The failed host has now succeeded with the same values but different v2 directories,
-            // so the old directories caused the failure. Keep the halt, to block lagging hosts that
-            // still see the old directories.
+            // The host that caused the halt has now succeeded with the same key values, but a
+            // different set of v2 directories. The old set must have caused the failure. Keep the
+            // halt, to block lagging hosts that still see the old set.
             let fixed_at = (view.index > halt.view.index).then_some(view.index);
             self.halt(Halt { fixed_at, ..halt });
         } else {
@@ -327,10 +330,9 @@ impl Rollout {
         }
     }
 
-    /// Returns a halt to replace `refuted`, if the same values have taken a service down on another
-    /// host.
-    ///
-    /// `refuted` is a halt that is about to end, because its failed host has since succeeded.
+    /// Checks whether the rollout must stay halted, although the host that caused the halt
+    /// `refuted` has since succeeded. If the same values have taken a service down on another host,
+    /// returns a new halt for that host.
     fn find_lost_service(&self, refuted: &Halt) -> Option<Halt> {
         // If the host that caused the halt has succeeded with different files, those files are a fix. Do not halt again,
         // because the hosts that are down need that fix too.
@@ -361,8 +363,8 @@ impl Rollout {
 
     /// Returns whether `host` watches different keys than the host that caused the active `halt`.
     ///
-    /// The two hosts' digests cannot be compared then, so it is unknown whether `host` has the bad
-    /// values. It must wait until the failed host sees a fix.
+    /// If so, comparing the two hosts' key digests cannot show whether `host` has the bad values.
+    /// `host` must then wait until the failed host sees corrected values.
     fn has_other_keys(&self, halt: &Halt, host: &str, hook: &HookSettings) -> bool {
         let can_be_ended = halt.fixed_at.is_none()
             && halt.host != host
@@ -370,11 +372,10 @@ impl Rollout {
         can_be_ended && halt.hook.keys != hook.keys
     }
 
-    /// Detects hosts of one rollout that disagree on the `recursive` setting. If `hook` is not
-    /// recursive, returns another host whose hook is.
+    /// Returns another host of this rollout whose hook is recursive, if `hook` is not.
     ///
-    /// Returns `None` if the mismatch is harmless, because a recursive hook sees the same keys as
-    /// `view`.
+    /// Returns `None` if some recursive hook sees the same keys and values as `view`. The differing
+    /// setting is then harmless.
     fn find_recursive_mismatch<'a>(
         &'a self,
         host: &'a str,

@@ -94,8 +94,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     }
 }
 
-/// Records that the instance `key` went down during a change, if it is failing. This is noted for
-/// each hook on `host` that is applying or rolling back a change.
+/// Adds the service instance `key`, if it is failing, to the `disrupted` set of each hook on `host`
+/// that is applying or rolling back a change.
 fn note_disruption(state: &mut FleetState, host: &str, key: &str) {
     let is_failing = state
         .instance(host, key)
@@ -138,8 +138,8 @@ fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
     }
 }
 
-/// Discovers instances from `/services/NAME/HOST` keys, for hosts that report no announcers (e.g. if the daemon has
-/// no socket).
+/// Discovers service instances from their `/services/NAME/HOST` keys. This is a fallback for hosts
+/// that report no announcers, for example because their daemon has no Unix socket.
 fn learn_from_keys(state: &mut FleetState, evidence: &Evidence<'_>, hosts: &BTreeSet<&str>) {
     let lacks_announcers = |host: &str| {
         let report = evidence.observed.hosts.get(host);
@@ -200,8 +200,9 @@ fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) 
     }
     state.update_host(host, |record| record.is_silent = is_silent);
 
-    // Take a host that has stopped reporting out of the queue, so that it blocks no other host. If
-    // the host is still running, it will repeat its request.
+    // If the host has stopped reporting, cancel its queued reboot and suspend its turn requests, so
+    // that it blocks no other host. If the host is in fact still running, it will repeat its
+    // requests.
     if is_silent {
         state.update_host(host, |record| record.reboot = None);
         state.update_hooks(host, None, Participant::suspend_request);
@@ -225,7 +226,8 @@ fn observe_hooks(state: &mut FleetState, before: &FleetState, evidence: &Evidenc
     }
 }
 
-/// Returns the instance's updated record, or `None` if the record should be removed.
+/// Reassesses the health of the service instance `key` on `host`. Returns the instance's updated
+/// record, or `None` if the record should be removed.
 fn observe_instance(
     state: &FleetState,
     evidence: &Evidence<'_>,

@@ -51,7 +51,7 @@ pub(crate) struct ValueChange {
 }
 
 impl KeyChange {
-    /// Returns whether a hook with this scope sees the change.
+    /// Returns whether `scope`, the keys that a hook watches, includes any of the changed keys.
     pub(crate) fn is_watched_by(&self, scope: &KeyScope) -> bool {
         scope.keys.iter().any(|watched| {
             let start = watched.trim_end_matches('/');

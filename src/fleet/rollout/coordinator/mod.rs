@@ -71,8 +71,8 @@ pub(crate) struct Coordinator {
 /// The coordinator's result after it has handled a request or a timer tick.
 #[derive(Debug)]
 pub(crate) struct Decision {
-    /// The response to the request, which is valid only once `state` is committed. Its `news`
-    /// field, the sender's queue status, is not filled in yet.
+    /// The response to send once `state` is committed. The requester's queue status
+    /// (`response.news`) is not filled in yet.
     pub(crate) response: Response,
     /// The updated records to commit, or `None` if nothing changed.
     pub(crate) state: Option<FleetState>,

@@ -69,7 +69,6 @@ pub(crate) struct ObservedService {
     pub(crate) is_ephemeral: bool,
 }
 
-/// The state that an announcer reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum AnnouncerState {
     #[default]
@@ -109,7 +108,7 @@ impl AnnouncerState {
     }
 }
 
-/// The deadline of each announced key in a directory.
+/// The announced keys in one directory, each with the time at which it expires.
 type Listing = Rc<BTreeMap<String, u64>>;
 
 /// The [`Observations`] on which the leader bases one rollout decision. Caches the announced keys,

@@ -11,8 +11,7 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, Phase, Refusal};
 
-/// Ends a rollout's halt. Also lets hosts retry if the rollout had continued without them after
-/// they failed.
+/// Ends a rollout's halt, and allows a retry on the failed hosts that the rollout had skipped.
 pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result<(), Refusal> {
     let rollout = state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?;
 
@@ -62,9 +61,10 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
         }
 
         for instance in record.instances.values_mut() {
-            // Do not release the only instance of a service while this host is still changing or
-            // recovering. The service may yet fail over to another host. For a released instance
-            // that would go unnoticed, and this host would keep waiting for the instance to return.
+            // Keep tracking a service's only instance while this host is still applying a change or
+            // recovering from one. The service may yet fail over to another host, and a failover is
+            // not detected for a `Released` instance. This host would then keep waiting for the
+            // instance to return.
             let may_be_taken_over =
                 is_at_work && instance.redundancy == Redundancy::Alone && !instance.had_peer;
             let is_missing = instance.health.is_remembered() && !instance.health.is_announced();
@@ -138,8 +138,11 @@ pub(super) fn override_wait(
     })
 }
 
-/// Returns the revision of the rollout records at which `participant` got its turn or, if it has no
-/// turn, at which its record last changed. Returns `None` if it cannot block other hosts.
+/// Returns the revision of the rollout records since which `participant` may have been blocking
+/// other hosts, or `None` if it cannot block them.
+///
+/// For a participant with a turn, this is the revision at which the turn was granted. For any other
+/// participant, it is the revision at which its record last changed.
 fn find_start_of_delay(participant: &Participant) -> Option<u64> {
     if let Some(turn) = participant.state.turn() {
         return Some(turn.revision);

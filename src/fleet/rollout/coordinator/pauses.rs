@@ -47,8 +47,8 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
         let undo = change
             .undoes
             .and_then(|id| history.find_change(id))
-            // Do not let the undo of an undo bypass the pause, because it reapplies the original
-            // change.
+            // An undo may normally bypass the pause. Exclude the undo of an undo, which would
+            // reapply the original change.
             .filter(|undone| undone.undoes.is_none())
             .map(|undone| {
                 // Other changes may lie between the undone change and its undo. Let the undo bypass
@@ -74,8 +74,11 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
     }
 }
 
-/// Revokes an undo's permission to bypass a rollout's pause if the watched keys also have a change
-/// that is not in the history. Hosts would otherwise apply that change too, despite the pause.
+/// Stops hosts from applying an undo during a paused rollout if the watched keys also have a change
+/// that the history did not record.
+///
+/// An undo may normally bypass the pause, but here hosts would apply the unrecorded change along
+/// with it.
 pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
     for (group, rollout) in &state.rollouts.clone() {
         let Some(Pause {

@@ -30,7 +30,6 @@ pub(super) struct Member<'a> {
 /// Service instances, grouped by the key pattern that identifies their service.
 pub(super) type Services<'a> = BTreeMap<ServicePattern<'a>, Vec<Member<'a>>>;
 
-/// Groups the instances of all hosts by service.
 pub(super) fn group_by_service(state: &FleetState) -> Services<'_> {
     let mut services = Services::new();
     for (host, record) in &state.hosts {
@@ -69,7 +68,7 @@ pub(super) fn list_members<'a>(
 }
 
 /// Updates whether each instance counts as redundant, based on the other instances of its service.
-/// Also marks the instances whose service another host has taken over.
+/// Also marks an instance as `TakenOver` if its service has failed over to another host.
 pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -81,9 +80,9 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
                 && member.instance.health.is_passing()
                 && has_peer(member, &members, Health::is_passing)
         };
-        // Detect a newly announced instance, which invalidates the earlier health checks of the
-        // other instances. A check shows that the service is redundant only if it passes while
-        // another instance is announced too.
+        // Detect a newly announced instance, because the other instances must then pass a new
+        // health check. A check shows redundancy only if it passes while another instance is
+        // announced too.
         let has_newcomer = members.iter().any(|member| {
             let is_new = matches!(
                 member.instance.redundancy,
@@ -112,8 +111,9 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             {
                 instance.health = Health::TakenOver;
             }
-            // Recompute `had_peer` once the service's other instances are gone. The flag turns off
-            // failover detection during a turn or a drain, so it must not stay set without a peer.
+            // Once rollouts track no other instance of the service, keep `had_peer` only if another
+            // host still announces the service. A stale flag would wrongly turn off failover
+            // detection during a turn or a drain.
             if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
@@ -133,9 +133,12 @@ pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: 
     state.update_host(host, |record| {
         for (key, instance) in &mut record.instances {
             if instance.health.is_announced() {
-                // During a failover, the old and the new primary can both be announced briefly. Do
-                // not mistake that for redundancy. Suspect a failover if this instance is failing
-                // its health check, or has a check and was the service's only instance so far.
+                // During a failover, the old and the new primary can both be announced briefly,
+                // which must not count as redundancy. Assume that this instance may be an old
+                // primary in two cases:
+                //
+                // - It is not passing its health check.
+                // - It has a health check, and has been the service's only instance so far.
                 let may_be_demoted = !instance.health.is_passing()
                     || instance.has_check && instance.redundancy == Redundancy::Alone;
                 instance.had_peer =
@@ -166,9 +169,9 @@ fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key:
         .any(|other| service.has_instance(other) && is_live(other))
 }
 
-/// Returns whether `members` includes an instance on another host than `member`, with a health that
-/// satisfies `is_wanted`. An unauthenticated instance counts only if `member` is unauthenticated
-/// too.
+/// Returns whether `members` includes a service instance on a different host whose health satisfies
+/// `is_wanted`. Ignores instances that are known only from an unauthenticated source, unless
+/// `member` is such an instance too.
 fn has_peer(member: &Member<'_>, members: &[Member<'_>], is_wanted: fn(Health) -> bool) -> bool {
     members.iter().any(|peer| {
         let may_count = !peer.instance.is_unproven || member.instance.is_unproven;
@@ -199,9 +202,9 @@ fn is_redundant(members: &[Member<'_>]) -> bool {
     is_declared || is_proven_on_two_hosts
 }
 
-/// Returns `Checked` if this instance has passed a health check or renewed its key since another
-/// instance of its service appeared. That is evidence that both run at once. Returns `Overlapping`
-/// otherwise.
+/// Checks whether this instance really runs alongside another announced instance of its service.
+/// Returns `Checked` if it has passed a health check or renewed its key since the other instance
+/// appeared. Returns `Overlapping` until then.
 fn rate_overlap(
     evidence: &Evidence<'_>,
     timers: &mut Timers,
@@ -255,10 +258,11 @@ fn has_failed_over(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Memb
     has_stale_key && has_peer(member, members, Health::is_passing)
 }
 
-/// Returns whether the instance is expected to come back after the turn or drain that took it down.
+/// Returns whether a service instance is expected to come back after the turn or drain that took it
+/// down.
 ///
-/// This requires that a second instance was already announced before this one went down. An
-/// instance that appeared only afterwards may have replaced this one in a failover.
+/// Returns false unless the service already had a second instance at that time. A second instance
+/// that appeared only afterwards may be a failover replacement.
 fn must_return(state: &FleetState, member: &Member<'_>) -> bool {
     let is_absent = state
         .hosts

@@ -11,8 +11,8 @@ use super::{ChangeHistory, HookReports, carry_out};
 use crate::fleet::rollout::state::FleetState;
 use crate::fleet::rollout::{Change, FleetRequest, Response, RolloutStep, Verdict};
 
-/// Returns the response to an `Applied` report that changes no record, or `None` if the request
-/// needs a full decision.
+/// Responds to a hook's `Applied` report if the report changes no rollout record. Returns `None`
+/// for any other request, which then needs the normal handling that examines every host.
 pub(crate) fn confirm_repetition(
     before: &FleetState,
     history: &dyn ChangeHistory,
@@ -37,7 +37,8 @@ pub(crate) fn confirm_repetition(
         return None;
     }
 
-    // Use empty observations, because the rules for an `Applied` report read only the records.
+    // Use empty placeholders for the observed state of hosts and services, because handling an
+    // `Applied` report needs only the stored rollout records.
     let observed = Observations {
         now: Duration::ZERO,
         unix_time: 0,

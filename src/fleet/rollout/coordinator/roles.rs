@@ -15,8 +15,8 @@ use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstan
 /// The maximum size of [`ServiceInstance::companions`], the services seen running alongside an instance.
 const COMPANIONS_MAX: usize = 16;
 
-/// A service that runs on only one host at a time, such as a database primary, paired with a `host`
-/// that runs it or may take it over.
+/// A single-host service, such as a database primary, and a `host` that runs the service or may
+/// take it over.
 pub(super) struct Role<'a> {
     pub(super) state: &'a FleetState,
     pub(super) host: &'a str,
@@ -85,8 +85,8 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
                     participant.former_roles.remove(key);
                     if let Some(Watch::Observing { keys }) = &mut participant.watch {
                         // The host is back in its old role, such as replica. Stop monitoring the
-                        // role that it has given up, such as primary, so that its next promotion is
-                        // detected as new.
+                        // role that the host has given up, such as primary. If the host takes that
+                        // role again, it is then detected as a new promotion.
                         keys.retain(|observed| health(observed).is_some_and(Health::is_remembered));
                         keys.push(key.clone());
                     }
@@ -96,9 +96,9 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
     }
 }
 
-/// Returns how long it takes until a host's report reflects a new round of health checks. An
-/// earlier report may be stale: for example, it may show a newly promoted primary as a healthy
-/// replica.
+/// Returns how long to wait until a host's report reflects a new round of health checks. Until
+/// then, the report may be stale. For example, it may still show a newly promoted primary as a
+/// healthy replica.
 fn proof_time(report: Option<&ObservedHost>) -> Duration {
     let report_age = report.map_or(Duration::ZERO, |report| report.age);
     longest_check_period(report) + REPORT_DELAY + report_age
@@ -120,7 +120,8 @@ impl Role<'_> {
             .any(|instance| instance.health == Health::TakenOver)
     }
 
-    /// Returns whether the service is down on its former host, and has not failed over yet.
+    /// Returns whether this single-host service, such as a database primary, is down and no other
+    /// host has taken it over yet.
     pub(super) fn is_vacant(&self) -> bool {
         let is_former_holder = |instance: &ServiceInstance| {
             instance.redundancy == Redundancy::Alone && !instance.health.is_passing()
@@ -128,9 +129,9 @@ impl Role<'_> {
         self.instances().next().is_some() && self.instances().all(is_former_holder)
     }
 
-    /// Returns whether a promotion to this service, such as from replica to primary, could explain
-    /// why the host's instance `lost` stopped. It could, unless some host has been seen running
-    /// both services together.
+    /// Returns whether the host's instance `lost` may have stopped because the host took over this
+    /// service, as when a replica becomes the primary. Returns false if any host has been seen
+    /// running both services together.
     pub(super) fn may_replace(&self, lost: &str) -> bool {
         !self
             .instances()

@@ -6,7 +6,8 @@
 pub(crate) enum Rule {
     /// Rule 1: the last healthy instance of a redundant service stays up.
     LastInstance,
-    /// Rule 2: hosts that are down go first, and their failure is not blamed on the change.
+    /// Rule 2: hosts whose services are already down take their turns first. A failure on such a
+    /// host is not blamed on the change.
     DownHostsFirst,
     /// Rule 3: a new change goes to at most one healthy host, the canary, until it has succeeded
     /// there.
@@ -21,7 +22,8 @@ pub(crate) enum Rule {
     /// Rule 7: each service in the hook's `services` setting is withdrawn before the command, and
     /// announced again after `verify`.
     WithdrawFirst,
-    /// Rule 8: time spent waiting does not count towards a hook's timeouts.
+    /// Rule 8: time spent waiting, for example for the cluster or a load balancer, does not count
+    /// towards a hook's timeouts.
     WaitingIsNotFailing,
     /// Rule 9: one faulty host cannot keep the other hosts from returning to values that worked
     /// before.

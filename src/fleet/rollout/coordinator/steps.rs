@@ -82,9 +82,10 @@ pub(super) fn take_step(
 
 /// Removes a host from a rollout, and removes the rollout if no host is left.
 ///
-/// If the host has halted the rollout, the halt usually stays in effect. It ends if it was caused
-/// by the hook's first run on this host, or by a bad hook file that no remaining host is waiting to
-/// apply.
+/// A halt that the host caused stays in effect, except in two cases:
+///
+/// - The hook had never succeeded on that host.
+/// - The cause was a bad hook file, and no remaining host is waiting to apply that file.
 pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
     let Some(rollout) = state.rollouts.get_mut(group) else {
         return;
@@ -136,7 +137,8 @@ fn validate(state: &FleetState, step: &Step<'_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Creates the host's record if it has none, and updates the description of its hook.
+/// Adds the host to the rollout if it is not registered yet, and updates the stored settings of its
+/// hook.
 fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &View) {
     let revision = state.next_revision();
     let is_drained = state.has_drain(step.host, Cause::Operator);
@@ -172,8 +174,9 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
                 view: view.clone(),
                 ..Participant::default()
             };
-            // If an unknown host is already applying a change, assume that it holds a turn. A
-            // restore from backup or `host forget` must have erased the record of that turn.
+            // If a host has no record in the rollout but is already applying a change, assume that
+            // it holds a turn. Its record must have been erased by `host forget` or by a restore
+            // from backup.
             if is_changing && !is_drained {
                 participant.begin(view, Some(Turn::assumed(revision)));
             }
@@ -181,9 +184,9 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         });
 
     participant.hook = hook;
-    // Record the latest probe that the hook has confirmed. A probe is a numbered request to reread
-    // the hook file and the keys. Ignore a number above `rollout.probe`, because it dates from
-    // before a restore from backup.
+    // Hooks get numbered requests to reread their hook file and keys. Record the latest number that
+    // this hook has confirmed. Treat a number above the current one (`rollout.probe`) as 0, because
+    // it dates from before a restore from backup.
     participant.confirmed = if facts.confirmed <= rollout.probe {
         facts.confirmed
     } else {
@@ -346,8 +349,8 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
 
 /// Returns the availability of the host's services before its turn.
 ///
-/// A host that announces no services normally counts as up. It counts as down if it is still broken
-/// by an earlier failure that was not blamed on the change.
+/// If the hook affects no announced service, the host normally counts as up. It counts as down if
+/// it is still broken by an earlier failure that was not blamed on the change.
 fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -> Availability {
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
     let has_instance = state
@@ -359,9 +362,9 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
         return Availability::Down;
     }
 
-    // Rate the host as degraded if one of its services failed recently, even if it is up again. The
-    // service may be crash-looping. Its next crash would go unnoticed, because monitoring stops
-    // when the turn begins.
+    // Rate the host as degraded if one of its services failed recently, even if the service is up
+    // again. It may be crash-looping, and the monitoring that would detect another crash stops when
+    // the turn begins.
     let availability = state.availability(host, &participant.hook);
     if availability == Availability::Up && participant.is_losing_service() {
         return Availability::Degraded;

@@ -46,13 +46,14 @@ pub(super) enum Timer {
     Returning(String),
     /// No hook is still pending for the key change with this ID.
     Finished(u64),
-    /// The change with this ID waits only for hooks that are not reporting, or whose services are
-    /// still being monitored after their turn.
+    /// The key change with this ID is making no progress. Each pending hook is either not
+    /// reporting, or has finished its turn and is having its services monitored.
     Stalled(u64),
 }
 
-/// The running timers. The first read starts a timer, and a decision that does not read the timer
-/// stops it.
+/// The coordinator's running timers, each of which measures how long a condition has held. A timer
+/// starts when it is first read. It is discarded as soon as the coordinator runs without reading
+/// it.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     now: Duration,
@@ -88,8 +89,8 @@ impl Timers {
         self.running.remove(timer);
     }
 
-    /// Stops the timers that were not read since the last call. The coordinator reads a timer only
-    /// while its condition holds, so an unread timer is obsolete.
+    /// Stops the timers that were not read since the last call. A timer is read only while its
+    /// condition holds, so an unread timer is obsolete.
     pub(super) fn stop_unused(&mut self) {
         self.running
             .retain(|_, timer| std::mem::take(&mut timer.was_read));

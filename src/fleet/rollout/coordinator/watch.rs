@@ -161,8 +161,8 @@ impl Watched<'_> {
         }
 
         // Start monitoring a service that has failed over to this host, such as a database primary.
-        // Wait one health check period first, so that any service that the failover stopped, such
-        // as the replica, has already failed its check.
+        // The failover may have stopped another service here, such as the replica. Wait one health
+        // check period first, so that this stop is detected while the primary still counts as new.
         if let Some(role) = self.list_new_roles(&keys).pop()
             && !is_uncertain
             && timers.elapsed(self.timer(Timer::NewRole)) > longest_check_period(self.report)
@@ -186,8 +186,8 @@ impl Watched<'_> {
             return Some(observing);
         }
 
-        // The key may have vanished because a database replica was promoted. If so, monitor the key
-        // of its new role, such as primary, instead.
+        // The announced key may have vanished because this host was promoted, for example from
+        // database replica to primary. If so, monitor the key of the new role instead.
         if let Some(role) = self.follow_promotion(keys, lost, timers) {
             self.former_role = Some(lost.to_owned());
             let kept = keys.iter().filter(|key| *key != lost).cloned();
@@ -238,9 +238,9 @@ impl Watched<'_> {
             return None;
         }
 
-        // A promotion, such as from replica to primary, explains the stopped service only if both
-        // happened at about the same time. Rule it out if the service has been down for longer than
-        // detection takes.
+        // A promotion, such as from replica to primary, can have stopped the service only if the
+        // two events happened at about the same time. So rule out a promotion if the service has
+        // been down for longer than it takes to detect one.
         let detection_delay = longest_check_period(self.report).max(SILENCE);
         if timers.elapsed(self.timer(Timer::Lost)) > detection_delay {
             return None;
@@ -278,9 +278,9 @@ impl Watched<'_> {
 
         let is_up = self.state.availability(self.host, &self.participant.hook) == Availability::Up;
         if is_up && !self.participant.is_broken() {
-            // The service is healthy again, so retry at once. Do not retry values that work on
-            // other hosts and failed only here, because that would restart this host's working
-            // service over and over.
+            // The service is healthy again, so retry at once. The exception is `KnownGood`: the
+            // values work on other hosts and fail only here, so retrying would restart this host's
+            // working service over and over.
             return cause != SetAside::KnownGood;
         }
         !self.participant.has_turn()
@@ -305,14 +305,15 @@ impl Watched<'_> {
         keys
     }
 
-    /// Returns whether the instance `lost` may have stopped because its host is being promoted, for
-    /// example from database replica to a vacant primary role.
+    /// Returns whether the instance `lost` may have stopped because its host is taking over a role
+    /// that no host currently fills. For example, a database replica stops when its host becomes
+    /// the primary.
     fn has_vacant_role(&self, observed: &[String], lost: &str) -> bool {
         let announcers = self.report.into_iter().flat_map(|report| &report.services);
         announcers
             .filter(|announcer| !observed.contains(&announcer.key))
-            // Skip the roles, such as database primary, that the host already holds according to
-            // the records. It cannot be promoted to those.
+            // Skip any role, such as database primary, for which the cluster already tracks an
+            // instance on this host. The host cannot be promoted to a role that it already has.
             .filter(|announcer| {
                 !self
                     .health(&announcer.key)

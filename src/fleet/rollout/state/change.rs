@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::fleet::rollout::{ChangeOutcome, Group, HookResult};
 
-/// The progress and outcome of a key change that at least one hook watches.
+/// The progress and outcome of a change to keys. Recorded only if some hook watches those keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ChangeRecord {
@@ -42,8 +42,8 @@ pub(crate) struct CoveredHooks {
     pub(crate) trial: Trial,
 }
 
-/// The result so far of a hook's attempt to apply a change's values. The coordinator uses it to
-/// judge a change whose values have since been overwritten.
+/// The result so far of a hook's attempt to apply a change's values. If a later change overwrites
+/// those values, the coordinator uses this result to decide the earlier change's outcome.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum Trial {

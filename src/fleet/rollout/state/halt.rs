@@ -23,10 +23,11 @@ pub(crate) struct Halt {
     pub(crate) time: u64,
     /// The name of the failed step, such as `verify`.
     pub(crate) step: String,
-    /// The failed command's output, stored only by cluster version 5. Newer halts omit it, because it may contain secrets.
+    /// The failed command's output, if the halt was recorded at cluster version 5. Later versions
+    /// leave this field empty, because the output may contain secrets.
     pub(crate) output: String,
-    /// The first store index after the failure at which a host saw values other than the failed
-    /// ones. The new values are presumed to fix the failure.
+    /// The first store index at which a host saw that the failed values had been replaced. The new
+    /// values are presumed to fix the failure.
     pub(crate) fixed_at: Option<u64>,
     /// The digests of other hosts' hook files that are new or edited, and have not run yet. They
     /// may contain the same mistake as the hook file that failed.

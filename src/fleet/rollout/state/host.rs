@@ -10,7 +10,8 @@ use crate::fleet::rollout::Cause;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct HostRecord {
-    /// The host's active drains: the reason text for each cause, such as an operator or a reboot.
+    /// The host's active drains. Maps the cause of each drain (an operator or a reboot) to the
+    /// reason that was given for it.
     pub(crate) drains: BTreeMap<Cause, String>,
     pub(crate) absence: Option<Absence>,
     pub(crate) reboot: Option<QueuedReboot>,
@@ -42,7 +43,8 @@ pub(crate) struct Ticket {
     /// The revision of the rollout and drain records when the host joined the queue. Lower numbers
     /// go first.
     pub(crate) number: u64,
-    /// The number of later requests that were granted first.
+    /// The number of times that a request further back in the queue was granted ahead of this
+    /// request.
     pub(crate) overtaken: u8,
 }
 
@@ -64,14 +66,14 @@ pub(crate) struct ServiceInstance {
     pub(crate) failing_since: Option<u64>,
     pub(crate) redundancy: Redundancy,
     /// Whether another host was already announcing the same service when a turn, drain or reboot
-    /// last took this instance down. This distinguishes an existing second instance from a failover
-    /// to that host.
+    /// last took this instance down. If so, the other host's announcement is not taken as a sign
+    /// that the service has failed over.
     pub(crate) had_peer: bool,
     /// The keys of the services that are known to run alongside this instance on the same host.
-    /// Recorded only for an exclusive role, such as database primary.
+    /// Recorded only for a service that runs on one host at a time, such as a database primary.
     ///
-    /// A promotion to the role may stop other services on purpose, such as the replica. If it stops
-    /// one of these services, that counts as a failure.
+    /// Promoting a host to primary may stop a service on purpose, such as the replica. The services
+    /// listed here must keep running, so their loss counts as a failure.
     pub(crate) companions: BTreeSet<String>,
     /// A hook that watches this instance's key, such as a load balancer's hook, but currently cannot apply changes.
     pub(crate) failing_follower: Option<FollowerName>,
@@ -129,8 +131,9 @@ pub(crate) enum Health {
 pub(crate) enum Redundancy {
     #[default]
     Alone,
-    /// The service is assumed to be redundant, to be safe. Its host has sent no report since
-    /// cluster version 6 was enabled, which is when the leader began to track redundancy.
+    /// Redundancy is unknown, so the service is treated as redundant to be safe. This applies from
+    /// the upgrade to cluster version 6, which added redundancy tracking, until the host's next
+    /// report.
     Assumed,
     /// Another instance is announced at the same time. This does not prove redundancy yet, because
     /// one of the two may be a former primary that has not noticed its demotion.

@@ -36,10 +36,12 @@ pub(crate) struct FleetState {
     /// starts at 1, and increases with each update.
     #[serde(skip)]
     pub(crate) revision: u64,
-    /// The revision at which any host last left a rollout. A host without a rollout record must
-    /// have seen this revision, so that a delayed request cannot register a host that has left.
+    /// The value of `revision` when a host last left any rollout.
+    ///
+    /// A request to join a rollout is rejected unless its sender has seen this revision. This keeps
+    /// a delayed request from re-registering a host that has left.
     pub(crate) removed: u64,
-    /// The revision at which a drain last changed.
+    /// The revision of these records at which any host's drain last changed.
     pub(crate) drained: u64,
     /// Whether the records were just migrated from cluster version 5, and service instances are still being discovered.
     pub(crate) is_migrating: bool,

@@ -21,16 +21,16 @@ use serde::{Deserialize, Serialize};
 use super::host::{ServiceInstance, Ticket};
 use crate::fleet::rollout::{Group, KeyScope, Phase, StepTrust, View, matches_service_name};
 
-/// The number of retries for which other hosts wait for a failing host. The failing host may keep
-/// retrying after that.
+/// The number of times that a failing host may retry before the other hosts stop waiting for it.
+/// The failing host may keep retrying after that.
 const RETRIES_MAX: u8 = 2;
 
 /// The record of one host's hook in a rollout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Participant {
-    /// The fleet revision at which the host or an operator last changed this record. A request
-    /// whose sender has not seen this revision is rejected as outdated.
+    /// The revision of the rollout and drain records at which the host or an operator last changed
+    /// this record. A request whose sender has not seen this revision is rejected as outdated.
     pub(crate) revision: u64,
     pub(crate) hook: HookSettings,
     pub(crate) state: ParticipantState,
@@ -58,21 +58,21 @@ pub(crate) struct Participant {
     /// because a failed change overwrote them. A rollback does not clear this flag, because it may
     /// restore even older files.
     pub(crate) has_lost_passed_files: bool,
-    /// The store index of the oldest values that a rollback of the host's latest change may
-    /// restore.
+    /// The store index of the oldest version of the keys that the host could return to, if it rolls
+    /// back its latest change.
     pub(crate) rollback_index: u64,
     /// The number of times that the host has retried the values in `view` after failing to apply them.
     pub(crate) retries: u8,
-    /// The state of the monitoring that follows the host's turn, and detects services that fail
-    /// later.
+    /// The state of monitoring the host's services for failures after its turn.
     pub(crate) watch: Option<Watch>,
     /// The keys of the service instances that have gone down since the host began its current
     /// change. The hook's command has probably restarted them.
     pub(crate) disrupted: BTreeSet<String>,
     /// The keys of the services that the host gave up when it was promoted, for example from
-    /// replica to primary. Covers the time since the host's last successful turn.
+    /// replica to primary. Cleared each time the host applies a change successfully.
     pub(crate) former_roles: BTreeSet<String>,
-    /// The last value of [`super::Rollout::probe`] for which the hook has reread its file and keys.
+    /// The revision of the latest request to reread the hook file and keys (`Rollout::probe`) that
+    /// this hook has completed.
     pub(crate) confirmed: u64,
     /// The version of the keys that root has allowed this host to apply even if that causes an outage.
     pub(crate) overridden: Option<View>,
@@ -141,7 +141,8 @@ pub(crate) enum ParticipantState {
     },
 }
 
-/// A host's permission to apply a change, which may take the affected services down.
+/// A host's permission to apply a change. While the host holds the turn, its affected services may
+/// be down.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Turn {
@@ -191,7 +192,7 @@ pub(crate) enum SetAside {
     WasDown,
     /// Hosts without the change failed at the same time, so the change is probably not the cause.
     SharedFailure,
-    /// The values are known to work, because other hosts run them or have run them before.
+    /// The same key values work on other hosts, or have worked there before.
     KnownGood,
 }
 
@@ -201,12 +202,13 @@ pub(crate) struct TurnRequest {
     /// The version of the keys that the host wants to apply. `None` while the host is unresponsive,
     /// so that the request keeps its place in the queue but delays no other host.
     pub(crate) wanted: Option<View>,
-    /// Whether the host may apply the change without a turn, because it has no running service to
-    /// disrupt.
+    /// Whether the host has no running service to disrupt. If so, it may apply the change without a
+    /// turn.
     pub(crate) is_idle: bool,
     /// Whether the host began a change that has neither succeeded nor been rolled back.
     pub(crate) is_unfinished: bool,
-    /// Whether the host is retrying values that already failed on it, because it has nothing to roll back to.
+    /// Whether the host is retrying values that already failed on it. A host does so if it has
+    /// nothing to roll back to.
     pub(crate) is_retry: bool,
 }
 
@@ -229,13 +231,15 @@ pub(crate) enum Priority {
     Released,
 }
 
-/// The state of monitoring a host's services for failures after the host has applied a change.
+/// The status of a host's services while they are monitored for failures, after the host has
+/// applied a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum Watch {
     /// The instances with these keys must keep working until the rollout ends.
     Observing { keys: Vec<String> },
-    /// The instance `lost` has failed. `is_shared` is set if hosts that have not applied the change failed at the same time.
+    /// The service instance with the key `lost` has failed. `is_shared` is set if the service
+    /// failed at the same time on hosts that have not applied the change.
     Lost {
         keys: Vec<String>,
         lost: String,
@@ -243,8 +247,8 @@ pub(crate) enum Watch {
     },
     /// The host's services were down before its turn, and must come back for the change to count as successful.
     Returning,
-    /// The instance `key` did not recover. The rollout has either halted, or is continuing without
-    /// this host.
+    /// The service instance announced at `key` did not recover. The rollout has either halted, or
+    /// is continuing without this host.
     Down { key: String, was_working: bool },
 }
 
@@ -440,12 +444,15 @@ impl Participant {
         }
     }
 
-    /// Returns whether the hook affects `instance`, and the instance started failing after the hook's latest change began.
+    /// Returns whether `instance` started failing after the hook's latest change began. Only an
+    /// instance that the hook affects can count.
     pub(crate) fn has_failed_since_change(&self, key: &str, instance: &ServiceInstance) -> bool {
         self.has_failed_after(self.began_at, key, instance)
     }
 
-    /// Returns whether the hook affects `instance`, and the instance started failing after the Unix time `time`.
+    /// Returns whether `instance` started failing after the Unix time `time`. Always false if the
+    /// hook does not affect the instance, or if the host gave it up in a promotion, such as from
+    /// replica to primary.
     pub(crate) fn has_failed_after(
         &self,
         time: u64,
@@ -471,7 +478,8 @@ impl Participant {
         self.stop_going_first();
     }
 
-    /// Transitions to `Changing` when the host starts applying `view`, and counts a retry if those values failed before.
+    /// Records that the host has started to apply `view`, a version of the keys. Counts the attempt
+    /// as a retry if the same values have failed on this host.
     pub(crate) fn begin(&mut self, view: &View, turn: Option<Turn>) {
         if turn.is_some() && self.priority == Priority::Released {
             self.priority = Priority::Normal;
@@ -491,7 +499,7 @@ impl Participant {
         self.watch = None;
     }
 
-    /// Transitions to `Applied`, which ends the turn.
+    /// Records that the host has successfully applied the keys in `view`, and ends its turn.
     pub(crate) fn pass(&mut self, view: &View) {
         self.enter(ParticipantState::Applied, view);
         self.request = None;
@@ -548,8 +556,11 @@ impl Participant {
         }
     }
 
-    /// Revokes the host's turn. An `Unconfirmed` host returns to its state in the backup, or to
-    /// `Waiting` if that state was `Applied`.
+    /// Revokes the host's turn.
+    ///
+    /// After a restore from backup, a host that has not reported yet (`Unconfirmed`) is assumed to
+    /// hold a turn. That host returns to the state that the backup recorded, except that `Applied`
+    /// becomes `Waiting`.
     pub(crate) fn end_turn(&mut self) {
         if let ParticipantState::Changing { turn }
         | ParticipantState::RollingBack { turn, .. }
@@ -557,8 +568,8 @@ impl Participant {
         {
             *turn = None;
         } else if let ParticipantState::Unconfirmed { in_backup, .. } = &mut self.state {
-            // Turn `Applied` into `Waiting`, because the host may have applied other files since
-            // the backup was taken.
+            // Use `Waiting` instead of `Applied`, because the host may have applied other files
+            // since the backup was taken.
             self.state = if **in_backup == ParticipantState::Applied {
                 ParticipantState::Waiting
             } else {

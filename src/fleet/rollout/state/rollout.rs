@@ -16,8 +16,7 @@ use super::halt::Halt;
 use super::participant::{Participant, Watch};
 use crate::fleet::rollout::View;
 
-/// The maximum length of a rollout's lists of key versions (`known_good`) and rendered files
-/// (`proven_files`) that are known to work.
+/// The maximum number of entries in each of a rollout's lists `known_good` and `proven_files`.
 const REMEMBERED_MAX: usize = 16;
 
 /// The replicated state of a rollout: the hosts that run the same hook and take turns applying its changes.
@@ -30,12 +29,14 @@ pub(crate) struct Rollout {
     pub(crate) ended_halt: Option<Halt>,
     /// The versions of the keys that the whole fleet has run, the newest first.
     pub(crate) known_good: Vec<View>,
-    /// The first failure of a healthy host to apply one of the versions in `known_good`.
+    /// The first case in which a healthy host failed with a version from `known_good`. If a second
+    /// host fails with the same values, the rollout halts.
     pub(crate) recovery_failure: Option<RecoveryFailure>,
-    /// The digests of rendered files that are known to work, newest first. A host has run them and
-    /// stayed healthy for the hook's `healthy-for` period.
+    /// The digests of rendered files that are known to work, newest first. Files count as working
+    /// once a host has applied them and stayed healthy for the hook's `healthy-for` period.
     pub(crate) proven_files: Vec<String>,
-    /// The revision at which hosts were last asked to reread their hook files and keys, and confirm that they are up to date.
+    /// The revision of the rollout records at which hosts were last asked to confirm that they are
+    /// up to date. To do so, each host rereads its hook file and keys.
     pub(crate) probe: u64,
     /// The last version of the keys that succeeded on all hosts of the rollout.
     pub(crate) succeeded: Option<View>,
@@ -78,8 +79,9 @@ pub(crate) struct Pause {
 /// An undo of a key change, which hosts may apply even though the rollout is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PausedUndo {
-    /// The threshold for bypassing the pause: only a host that has applied a higher index may apply
-    /// the undo. Any other host would pick up paused changes along with the undo.
+    /// The threshold for applying the undo during the pause: a host must already have applied a
+    /// higher index. Any other host would also pick up changes that the pause is meant to hold
+    /// back.
     pub(crate) applied_after: u64,
     /// The keyspace's index just before the undo.
     pub(crate) since: u64,
@@ -131,8 +133,8 @@ impl Rollout {
     /// Returns the latest version of the keys that was rolled out successfully. A rollback restores
     /// this version.
     ///
-    /// `succeeded` can be newer than `known_good[0]`, because `known_good` is not updated while a
-    /// later change keeps the rollout running.
+    /// Takes the newer of `known_good[0]` and `succeeded`, because `known_good` is not updated
+    /// while the rollout is still busy with a later change.
     pub(crate) fn find_proven(&self) -> Option<&View> {
         self.known_good
             .first()
@@ -145,11 +147,11 @@ impl Rollout {
         self.known_good.iter().any(|good| good.has_values_of(view))
     }
 
-    /// Returns whether a host has already succeeded with the change that `participant` wants to
-    /// apply.
+    /// Returns whether the change that `participant` wants to apply has already succeeded on some
+    /// host.
     ///
-    /// That host must have applied the values in `view`. If the participant's hook file or
-    /// templates may have been edited, that host's change must have included an edit too.
+    /// The successful change must have had the values in `view`. If the participant's hook file or
+    /// templates may have been edited, the successful change must have included an edit too.
     pub(crate) fn has_tried(&self, participant: &Participant, view: &View) -> bool {
         let RolloutState::Rolling { passed, is_edit } = &self.state else {
             return false;
@@ -162,7 +164,8 @@ impl Rollout {
         passed.has_values_of(view) && (*is_edit || !may_be_edit)
     }
 
-    /// Moves an idle rollout to `Canary`. Called when a host begins a change.
+    /// Moves an idle rollout to `Canary`, in which only one healthy host at a time may try the
+    /// change. Called when a host begins a change.
     pub(crate) fn start(&mut self) {
         if self.state == RolloutState::Idle {
             self.state = RolloutState::Canary;
@@ -181,8 +184,9 @@ impl Rollout {
         }
     }
 
-    /// Returns the rollout to its canary stage, because a failure has cast doubt on the change.
-    /// Does nothing if the rollout is halted.
+    /// Moves the rollout back to `Canary`, in which only one healthy host at a time may try the
+    /// change. Called when a failure casts doubt on the change. Does nothing if the rollout is
+    /// halted.
     pub(crate) fn narrow(&mut self) {
         if self.active_halt().is_none() {
             self.state = RolloutState::Canary;

@@ -17,7 +17,8 @@ use crate::fleet::rollout::Group;
 pub(crate) struct RecordTable {
     documents: OrdMap<String, String>,
     state: FleetState,
-    /// The names of the documents that are of a known kind, but cannot be decoded.
+    /// The names of the entries in `documents` whose record type is known, but whose JSON cannot be
+    /// decoded.
     unreadable: OrdSet<String>,
 }
 
@@ -162,8 +163,9 @@ impl RecordTable {
 
     /// Transfers a member's records, including its turns and halts, from the name `old` to `new`.
     ///
-    /// Edits the serialized records directly. Every member runs this when it applies the log, and
-    /// decoding and re-encoding could give different bytes on different releases.
+    /// Edits the serialized records directly, because every member runs this when it applies the
+    /// log, and all must get identical bytes. Decoding and re-encoding could give different bytes
+    /// on different releases.
     pub(crate) fn rename(&mut self, old: &str, new: &str) {
         let mut has_moved = false;
         for (name, document) in self.documents.clone() {
@@ -312,14 +314,17 @@ fn list_differences<'a, K: Ord, V: PartialEq>(
         .filter(|(_, before, after)| before != after)
 }
 
-/// Preserves the JSON fields that this release does not know, by copying them recursively from
-/// `stored` to `new`. A field is unknown if it is in `stored` but not in `known`.
+/// Copies the JSON fields that this release does not know from `stored` to `new`, recursively, so
+/// that an update preserves them.
+///
+/// `known` is the stored record as this release would serialize it, so it lacks the unknown fields.
 fn copy_unknown_fields(stored: &Value, known: &Value, new: &mut Value) {
     let (Value::Object(stored), Value::Object(known), Value::Object(new)) = (stored, known, new)
     else {
         return;
     };
-    // Drop the unknown fields when an enum changes variant, because they describe only the old variant.
+    // Drop the unknown fields if the object is an enum whose variant (`kind`) has changed, because
+    // those fields belong to the old variant.
     if known.get("kind") != new.get("kind") {
         return;
     }

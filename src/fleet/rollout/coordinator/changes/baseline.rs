@@ -52,8 +52,8 @@ fn find_succeeded<'a>(
 
     let mut passed = Vec::new();
     for (host, participant) in &rollout.participants {
-        // Skip hosts with faults that the change did not cause. Otherwise, one broken host would
-        // keep every new version of the keys from counting as successful on all hosts.
+        // Skip hosts with faults that the change did not cause. Otherwise, no new version of the
+        // keys could count as successful while a single host is broken.
         let was_down = matches!(
             participant.watch,
             Some(Watch::Down {
@@ -88,8 +88,8 @@ fn find_succeeded<'a>(
         passed.push(participant.passed.as_ref()?);
     }
 
-    // Return the version that all hosts have reached, which is normally the oldest. If the versions
-    // differ only in their index and not in their values, all hosts have in effect reached the
+    // Return the oldest version of the keys in `passed`, because every host has reached at least
+    // that version. If all versions have the same values, they are equivalent, so return the
     // newest.
     let newest = passed.iter().max_by_key(|view| view.index)?;
     if passed.iter().all(|view| view.has_values_of(newest)) {

@@ -103,7 +103,8 @@ impl<'a> KnownHook<'a> {
         scope
     }
 
-    /// Returns the key that stores the hook's definition, provided that it uses the same API as the hook's watched keys.
+    /// Returns the key that stores the hook's definition, if any. Returns `None` if that key is in
+    /// a different keyspace (v2 or v3) than the keys that the hook watches.
     pub(super) fn hook_key(&self) -> Option<&'a String> {
         let report = self.report()?;
         if report.source.as_ref()?.api != self.group.api {
@@ -123,9 +124,10 @@ impl<'a> KnownHook<'a> {
         registrations.any(|(group, _)| group.api == self.group.api && group.hook == self.group.hook)
     }
 
-    /// Returns why the host refused to load the hook definition stored in `group.key`. Applies only
-    /// to the `hooks-from` pseudo hook, which tracks the loading of definitions. Returns `None` for
-    /// real hooks.
+    /// Returns why the host refused to load the hook definition stored in `group.key`.
+    ///
+    /// Applies only if `self` stands for the `hooks-from` loader, which reads hook definitions from
+    /// keys. Returns `None` for an ordinary hook.
     pub(super) fn find_rejection(&self) -> Option<&'a RejectedHook> {
         let mut rejected = self.loading_source()?.rejected.iter();
         rejected.find(|hook| hook.key == self.group.key)
@@ -213,8 +215,8 @@ impl<'a> KnownHook<'a> {
         };
 
         // Do not count the change as applied if the hook has been failing since before the change.
-        // `progress.applied` does not rule that out: after the hook's `verify` command is edited,
-        // it can fail on keys that were already applied.
+        // Checking `progress.applied` is not enough, because an edited `verify` command can fail on
+        // keys that were already applied.
         let was_failing = progress
             .failure
             .as_ref()
@@ -234,8 +236,8 @@ impl<'a> KnownHook<'a> {
     }
 
     fn rate_load(&self, source: &HookSource, since: u64) -> HookResult {
-        // Check for a host that has stopped reporting before checking its progress. The host may
-        // have loaded the hook's definition, and then died before running the hook.
+        // Check first whether the host has stopped reporting. Its last report may show the hook's
+        // definition as loaded, although the host died before running the hook.
         if self.is_silent() {
             return self.at(HookStage::Silent);
         }
@@ -323,10 +325,10 @@ impl<'a> KnownHook<'a> {
     }
 
     /// Returns the key of a service instance that failed after the host applied a change. `since`
-    /// is the index just before that change.
+    /// is the store index just before that change.
     ///
-    /// A rollout stops monitoring services when it ends, but other hooks may still be applying the
-    /// same change. This function detects services that fail in the meantime.
+    /// This catches failures that the rollout itself misses. A finished rollout no longer monitors
+    /// its services, although other hooks may still be applying the same change.
     pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
         let (_, participant) = self.registered?;
 
@@ -395,9 +397,9 @@ impl<'a> KnownHook<'a> {
             }
         }
 
-        // During a halt, a new host applies the last good values instead of this change. Report
-        // that host as `Halted` too. It may retry the old values forever, which would keep the
-        // change pending.
+        // Also report `Halted` for a new host that, because of the halt, applies the last good
+        // values instead of this change. That host may retry the old values forever, and would
+        // otherwise keep the change pending.
         let is_change_halted = rollout
             .active_halt()
             .is_some_and(|halt| halt.view.index > since && !halt.is_of_file);

@@ -21,11 +21,11 @@ const WRITES_MAX: usize = 64;
 /// the first time. The outcome of older changes is not tracked.
 const FIRST_CHANGE_AGE_MAX: u64 = 10 * 60;
 
-/// Creates a record for each new key change that a hook watches. If a new change overwrites a
+/// Creates a record for each new change to keys that a hook watches. If a new change overwrites a
 /// change in progress, marks the earlier change as replaced.
 ///
-/// Call this before processing a host's request, so that the record captures the hooks as they were
-/// before the change.
+/// Call this before processing a host's request, so that each record captures the state that the
+/// hooks had before the change.
 pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
     state: &mut FleetState,
     observed: &Observations<'_>,
@@ -82,8 +82,8 @@ pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
     drop_old_records(state);
 }
 
-/// Updates the list of affected hooks for each change in progress that was recorded before all
-/// hosts had reported their hooks.
+/// Recomputes which hooks must apply each change in progress. Handles only the changes that were
+/// recorded while some hosts' reports were still missing.
 fn complete_coverage(state: &mut FleetState, fleet: FleetHooks<'_>, observed: &Observations<'_>) {
     let incomplete = fleet
         .state
@@ -147,8 +147,8 @@ fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChan
     });
 }
 
-/// Evicts change records until they are within `WRITES_MAX` and `APPLIES_MAX`. Finished changes are
-/// evicted first, starting with the oldest.
+/// Evicts change records until at most `WRITES_MAX` remain for ordinary writes, and `APPLIES_MAX`
+/// for other changes. Finished changes are evicted first, starting with the oldest.
 fn drop_old_records(state: &mut FleetState) {
     for (is_write, limit) in [(true, WRITES_MAX), (false, APPLIES_MAX)] {
         let mut records: Vec<(bool, u64)> = state

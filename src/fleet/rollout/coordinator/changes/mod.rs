@@ -80,8 +80,8 @@ pub(super) fn observe(
     }
 
     // A change may have just finished, so record which version of the keys has now succeeded on all
-    // hosts. Do not leave this for later: once another change is in progress, a hook that cannot
-    // run would block the update.
+    // hosts. Do it before the next change starts, because hooks that cannot run are left out of
+    // "all hosts" only while no change is in progress.
     if evidence.has_fresh_reports && state.changes != before.changes {
         baseline::advance(state, observed.hook_reports);
     }
@@ -90,8 +90,8 @@ pub(super) fn observe(
     undo
 }
 
-/// Updates the results of finished changes that still show a host as rolling back, once that
-/// rollback has ended. A change's outcome can become final before its rollbacks do.
+/// Records the end of each host's rollback in the stored results of finished changes. This is
+/// needed because a change's outcome can be decided while hosts are still rolling back.
 fn note_rollbacks(state: &mut FleetState, before: &FleetState) {
     for (id, change) in &before.changes {
         for (position, result) in change.exceptions.iter().enumerate() {

@@ -1,8 +1,9 @@
 //! Tracks changes to the keys that store hook definitions.
 //!
-//! A host applies such a change in two steps: it loads the definition, and then runs the hook. The
-//! first step is tracked as a pseudo-hook named [`SOURCE_NAME`]. The report that confirms the load
-//! also lists the real hook, which is tracked too from then on.
+//! A host applies such a change in two steps:
+//!
+//! 1. It loads the definition. This step is tracked as if it were a hook named [`SOURCE_NAME`].
+//! 2. It runs the hook. Tracking of the hook begins with the host report that confirms step 1.
 
 use super::hooks::FleetHooks;
 use crate::fleet::hook_source::{HookSource, SOURCE_NAME};
@@ -47,8 +48,8 @@ impl<'a> FleetHooks<'a> {
         results
     }
 
-    /// Records that `change` succeeds only once the hosts have loaded the hook definitions that it
-    /// modifies.
+    /// Adds a requirement to `record`: before `change` counts as successful, the hosts must load
+    /// the hook definitions that the change modifies.
     pub(super) fn cover_loads(self, record: &mut ChangeRecord, change: &KeyChange) {
         for (host, source) in self.list_sources() {
             let scope = to_scope(source, &source.prefixes);
@@ -66,9 +67,8 @@ impl<'a> FleetHooks<'a> {
         }
     }
 
-    /// Handles a change that edits hook definitions stored in keys. Adds the state hooks loaded
-    /// from those definitions to `record`, so that the change succeeds only after they have applied
-    /// it.
+    /// Makes a change wait for the state hooks whose definitions it edits. Adds each such hook to
+    /// `record` once its host has loaded the hook from the defining key.
     pub(super) fn cover_loaded_hooks(self, record: &mut ChangeRecord) {
         let mut loaded = Vec::new();
 
@@ -80,7 +80,8 @@ impl<'a> FleetHooks<'a> {
                 continue;
             };
 
-            // Skip hooks that watch the other API's keyspace, because their indices are not comparable with this change's.
+            // Include only hooks that watch the same keyspace (v2 or v3) as this change, because
+            // indices from different keyspaces are not comparable.
             let hooks = report.hooks.keys().filter(|group| {
                 group.api == load.api && report.hook_keys.get(&group.hook) == Some(&load.key)
             });

@@ -19,7 +19,8 @@ pub(super) struct Incident<'a> {
     /// The store index of the keys that were last applied successfully.
     pub(super) baseline: u64,
     pub(super) reason: String,
-    /// Whether the host that reported the failure is authenticated.
+    /// Whether the failure was reported by a trusted sender, such as an authenticated host that may
+    /// read the keys. Only then can the failure trigger an automatic undo.
     pub(super) is_trusted: bool,
     scope: KeyScope,
     /// Whether the hook file or a template was edited locally on the host.
@@ -33,8 +34,8 @@ pub(super) struct Inquiry {
     pub(super) suspects: Vec<Suspect>,
     /// The changes that have been undone, as (change, undo) pairs.
     undone: Vec<(KeyChange, KeyChange)>,
-    /// The store index just before the hook was added, for a hook that is defined in a key. `None`
-    /// if that addition is not among the recent changes that were examined.
+    /// The store index just before the key that defines the hook was created. `None` if none of the
+    /// examined changes created that key.
     added_after: Option<u64>,
 }
 
@@ -65,9 +66,9 @@ impl<'a> Incident<'a> {
         let has_local_edit = hook.hook_key().is_none() && (halt.is_of_file || has_edited_file);
         let has_edited_template = hook.progress().is_some_and(|progress| progress.is_edited);
 
-        // Find the index at which the rollout last succeeded. If none is recorded, estimate it from
-        // the versions that the hosts have applied. This happens if the rollout was halted during
-        // the upgrade to cluster version 6.
+        // Find the index at which the rollout last succeeded. No index is recorded if the rollout
+        // was halted during the upgrade to cluster version 6. If the index is missing, estimate it
+        // from the versions of the keys that the hosts have applied.
         let baseline = if rollout.succeeded_index() == 0 {
             let applied = rollout
                 .participants
@@ -128,8 +129,9 @@ impl<'a> Incident<'a> {
     }
 
     /// Creates an incident for a hook definition that the host has refused to load. `since` is the
-    /// index just before the definition changed. Returns `None` if the definition was accepted, or
-    /// is merely overridden by a local hook.
+    /// index just before the definition changed.
+    ///
+    /// Returns `None` if the definition was accepted, or is merely overridden by a local hook.
     pub(super) fn of_load(hook: KnownHook<'a>, since: u64) -> Option<Self> {
         let rejected = hook.find_rejection()?;
         if rejected.kind == Rejection::Shadowed {
@@ -154,7 +156,8 @@ impl<'a> Incident<'a> {
         })
     }
 
-    /// Searches the history for everything that changed since the hook last succeeded, and so may have caused this failure.
+    /// Searches the history for possible causes of this failure: everything that has changed since
+    /// the hook last succeeded.
     pub(super) fn inquire(&self, state: &FleetState, history: &dyn ChangeHistory) -> Inquiry {
         let (changes, baseline) = self.list_recent_changes(state, history);
         let is_from_change = changes
@@ -220,8 +223,8 @@ impl<'a> Incident<'a> {
 
         let mut changes = Vec::new();
         for change in watched.take(CHANGES_MAX) {
-            // Stop at the newest change that succeeded. It can be newer than `baseline` (the
-            // rollout's last recorded success), which lags behind if only some hosts watch the
+            // Stop at the newest change that succeeded. Stopping at `baseline`, the rollout's last
+            // recorded success, is not enough: `baseline` lags behind if only some hosts watch the
             // changed keys.
             let has_succeeded = state
                 .changes
@@ -254,9 +257,9 @@ impl<'a> Incident<'a> {
             return false;
         };
 
-        // Also treat the hook as new if it has no recorded success (`baseline` is 0). An existing
-        // hook gets into that state when an edit replaces its first watched key, or fixes a
-        // definition that was rejected.
+        // Also treat the hook as new if it has no recorded success (`baseline` is 0). This happens
+        // to an existing hook in two cases: an edit has replaced its first watched key, or has
+        // fixed a definition that was rejected.
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }

@@ -25,9 +25,9 @@ const RETRY_GRACE: Duration = Duration::from_secs(3);
 /// for a restart or a reconnection.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
-/// The maximum wait for stalled hooks before the outcome of a key change is decided. It leaves
-/// enough time for a service failure to halt the rollout first, so that the outcome reflects the
-/// halt.
+/// The maximum time for which a key change's outcome waits for hosts that send no reports, or whose
+/// services are not yet healthy. It is long enough for a failed service to halt the rollout first,
+/// so that the outcome shows the halt.
 const STALL_LIMIT: Duration = Duration::from_secs(120);
 
 /// The inputs for deciding the outcome of a key change that hooks are still applying.
@@ -38,18 +38,20 @@ pub(super) struct Judge<'a> {
     pub(super) evidence: &'a Evidence<'a>,
 }
 
-/// The final outcome of a key change. `exceptions` lists the hooks that have not applied it.
+/// The final outcome of a key change. `exceptions` lists the hooks that have not applied the
+/// change.
 pub(super) struct Verdict {
     pub(super) outcome: ChangeOutcome,
     pub(super) exceptions: Vec<HookResult>,
 }
 
-/// A hook's failure to apply keys that include the change being judged, with the possible causes.
+/// A hook's failure and its possible causes. The keys that the hook failed to apply include the
+/// change being judged.
 struct Finding<'a> {
     incident: Incident<'a>,
     suspects: Vec<Suspect>,
-    /// The reason why this failure does not count as evidence against the change, as a phrase that
-    /// follows "because".
+    /// The reason why the change is not blamed for this failure, or `None` if it is blamed. The
+    /// text is worded to follow "because" in a message.
     excuse: Option<&'static str>,
 }
 
@@ -144,8 +146,9 @@ impl<'a> Judge<'a> {
             };
         };
 
-        // A later change has superseded this one. Still report a failure if this change alone is to
-        // blame, because the later change has then not replaced the bad values.
+        // A later change has superseded this one. If this change is still the only suspected cause
+        // of a failure, its bad values were not overwritten. Report it as failed then, unless the
+        // later change has reverted one of its keys.
         if !later.is_reversal && self.is_sole_suspect(findings) {
             return self.describe_failure(results, findings);
         }
@@ -274,8 +277,9 @@ impl<'a> Judge<'a> {
             })
             .collect();
 
-        // Include ended halts too. If the keys change again before a host reports its failure, that
-        // failure is recorded only as an ended halt.
+        // Include halts that have already ended. If a host reports a failure only after the keys
+        // have changed again, the resulting halt ends at once, but is the only record of that
+        // failure.
         if let Some(rollout) = self.fleet.state.rollouts.get(group) {
             incidents.extend(
                 rollout

@@ -63,12 +63,13 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
 
     for ((host, group), is_ready) in queue.list_overtaken(id) {
         update_ticket(state, host, group, |ticket| match absent {
-            // Drop this earlier request, because its host was allowed to begin but did not. The
-            // requester `id` has already timed out waiting for it.
+            // Drop this earlier request. Its host was free to begin, but did not do so before the
+            // current requester timed out waiting for that host.
             Some(_) if is_ready => None,
-            // Keep this earlier request, because it was not allowed to begin. Reset its `overtaken`
-            // count, because a high count makes later requests wait for it. That wait might never
-            // end, since the host that blocks the request may be dead.
+            // Keep this earlier request, because it is blocked, so its host had no chance to begin.
+            //
+            // Reset its `overtaken` count, so that later requests need not wait for it. They could
+            // wait forever if it is blocked by a dead host.
             Some(_) => Some(Ticket::new(ticket.number)),
             None => Some(Ticket {
                 overtaken: ticket.overtaken.saturating_add(1).min(OVERTAKEN_MAX),
@@ -97,8 +98,8 @@ fn skip_absent_host(
     granted: WaiterId<'_>,
     absent: &str,
 ) {
-    // Suspend the turn requests that were waiting for `absent`, because their senders may be down
-    // too. A sender that is alive repeats its request, and keeps its place in the queue.
+    // Suspend the turn requests that were waiting for `absent` to go first, because those hosts may
+    // be down too. A host that is alive repeats its request, and keeps its place in the queue.
     for (&(host, group), verdict) in &queue.verdicts {
         let is_behind = matches!(verdict, Some(Blocker::Obstacle(Obstacle::Precedence { host })) if host == absent);
         if is_behind && group.is_some() {
@@ -146,8 +147,8 @@ impl<'a> Queue<'a> {
     /// - A load balancer's hook is failing.
     /// - `host` has the last healthy instance of a service, and another instance will soon be back.
     ///
-    /// If no other instance is expected back, the drain proceeds with a warning, because scripts
-    /// rely on drains succeeding.
+    /// If `host` has the last healthy instance and no other is expected back, the drain proceeds
+    /// with a warning. Refusing it would break scripts that rely on drains succeeding.
     pub(crate) fn check_drain(&self, host: &'a str, is_forced: bool) -> Answer {
         let planned = Disruption::of_host(host, DisruptionKind::Drained);
         let others: Vec<_> = self
@@ -214,11 +215,11 @@ impl<'a> Queue<'a> {
             .collect()
     }
 
-    /// Lists the competing requests that are ahead of `id` in the queue. Each is paired with `true`
-    /// if it is ready to begin, or `false` if it is blocked.
+    /// Lists the competing requests that `id` would overtake in the queue. Each is paired with
+    /// `true` if it is ready to begin, or `false` if it is blocked.
     ///
-    /// Omits a blocked request, unless its blocker is temporary and it is the first request of its
-    /// rollout.
+    /// A blocked request is listed only if it is the first of its rollout and is blocked only
+    /// temporarily.
     fn list_overtaken(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
         let Some(granted) = self
             .waiters

@@ -87,9 +87,10 @@ impl Queue<'_> {
         }
     }
 
-    /// Looks for a further reason to block request `id` while it waits for a host that keeps
-    /// failing its turns. Returns a blocker if the request would take down a service's last healthy
-    /// instance.
+    /// Returns a second blocker for request `id` if both of these conditions hold:
+    ///
+    /// - The request is waiting for the turn of a host that keeps failing.
+    /// - Granting the request would take down a service's last healthy instance.
     ///
     /// Without this check, two failing hosts could take turns forever, and the wait would never be
     /// reported as stuck.
@@ -140,9 +141,9 @@ impl Queue<'_> {
             Blocker::Obstacle(Obstacle::Busy { host, .. } | Obstacle::Out { host, .. })
             | Blocker::Canary { host } => !self.is_progressing(host),
 
-            // A service has failed on a host that applied the change. Normally the wait ends soon,
-            // with a halt or with the service's recovery. It is stuck only if the service has also
-            // failed on hosts without the change.
+            // A service has failed on a host that applied the change. Normally this blocker clears
+            // soon, because the rollout halts or the service recovers. Count it as stuck only if
+            // the service has also failed on hosts that have not applied the change.
             Blocker::LostService { host, .. } => {
                 let updated = group.and_then(|group| self.state.participant(host, group));
                 updated.is_some_and(|updated| {
@@ -173,8 +174,12 @@ impl Queue<'_> {
         Some(group)
     }
 
-    /// Returns whether `host` may return to service without intervention. This is the case just
-    /// before or during a turn or reboot, and while the host waits for its services to come back.
+    /// Returns whether `host` can be expected to return to service without an operator. That is so
+    /// in these cases:
+    ///
+    /// - The host is about to begin a turn or a reboot.
+    /// - A turn or a reboot is under way on the host.
+    /// - The host is waiting for its services to come back.
     fn is_progressing(&self, host: &str) -> bool {
         let is_silent = self.state.is_silent(host);
         let is_at_work =

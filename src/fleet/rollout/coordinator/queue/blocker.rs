@@ -1,4 +1,4 @@
-//! The reasons why a turn, a reboot or a drain must wait.
+//! Defines and formats the reasons why a turn, a reboot or a drain must wait.
 
 use std::fmt;
 
@@ -10,8 +10,9 @@ use crate::fleet::rollout::{ListedBlocker, Obstacle, OutCause};
 pub(super) enum Blocker {
     /// A reason that older clients also understand, such as a halt or another host's turn.
     Obstacle(Obstacle),
-    /// The waiting host has the last healthy instance of `service`, because the instance on another
-    /// host (`host`) is unavailable. `cause` is set if that is due to a turn, drain or reboot.
+    /// The waiting host has the last healthy instance of `service`. `host` names another host,
+    /// whose instance is unavailable. `cause` is set if a turn, drain or reboot has made that
+    /// instance unavailable.
     LastInstance {
         service: String,
         host: String,
@@ -59,7 +60,8 @@ impl Blocker {
         }
     }
 
-    /// Returns the stable identifier for [`ListedBlocker::kind`].
+    /// Returns a stable identifier for the cause of the wait, such as `halted`. The API reports it
+    /// as [`ListedBlocker::kind`].
     pub(super) fn kind(&self) -> &'static str {
         match self {
             Self::Obstacle(Obstacle::Halted { .. }) => "halted",

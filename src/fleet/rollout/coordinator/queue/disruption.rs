@@ -28,8 +28,8 @@ pub(super) struct Disruption<'a> {
     pub(super) hook: Option<Hook<'a>>,
     /// Whether the affected services were already down before the disruption began.
     pub(super) was_down: bool,
-    /// Whether this turn, drain or reboot may delay unrelated rollouts. False, for example, for a
-    /// hook that merely has read access to its keys.
+    /// Whether this turn, drain or reboot may delay unrelated rollouts. False, for example, if
+    /// access control is on and the hook is authenticated neither as an enrolled host nor as root.
     pub(super) is_trusted: bool,
 }
 

@@ -41,8 +41,9 @@ impl<'a> Safety<'a> {
             .or_insert_with(find_loss)
             .clone()?;
 
-        // Let the host go back to known-good values even though another host has lost its service.
-        // Block it only if the service was lost with those very values.
+        // A service is down, or may be down, on an updated host. Still let the requesting host
+        // return to known-good values, unless those are the values that the updated host has
+        // applied.
         let wanted = participant.wanted()?;
         let is_undo = rollout.is_known_good(wanted)
             && !rollout

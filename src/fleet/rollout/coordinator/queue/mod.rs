@@ -1,16 +1,18 @@
 //! The shared queue of rollout turns and reboots, which determines who may begin now and why the
 //! others wait.
 //!
-//! This file orders the requests. Of its submodules:
+//! This file orders the requests. Its submodules do the rest:
 //!
 //! - `disruption` lists what may be keeping services down.
 //! - `safety` decides whether a request may begin despite those disruptions.
+//! - `losses` blocks a change while a service is down on a host that has applied the change.
 //! - `admission` updates the queue when a request is granted.
 //! - `blocker` and `advice` explain why a request waits.
 //!
-//! To prevent deadlocks, a request yields to an earlier request in only two cases: the earlier
-//! request can begin now, or it is waiting for a host that will return to service without
-//! intervention.
+//! To prevent deadlocks, a request lets an earlier request go first in only two cases:
+//!
+//! - The earlier request can begin now.
+//! - The earlier request is waiting for a host that will return to service by itself.
 
 mod admission;
 mod advice;
@@ -35,11 +37,11 @@ use crate::fleet::rollout::{
     Cause, Group, ListAnnounced, Obstacle, OutCause, QueuePlace, QueueStatus, TurnTerms,
 };
 
-/// The number of later requests that may overtake a blocked request. After that, later requests
-/// must wait for it.
+/// The maximum number of times that a blocked request can be overtaken in the queue. After that,
+/// later requests must wait for it.
 ///
-/// Overtaking is allowed so that a rollout with a queued request from every host does not delay all
-/// other rollouts.
+/// Without overtaking, a rollout that has queued a request for every host would delay all other
+/// rollouts.
 const OVERTAKEN_MAX: u8 = 8;
 
 /// A snapshot of the queued turns and reboots. For each request, it records what blocks the
@@ -163,12 +165,14 @@ impl<'a> Queue<'a> {
         })
     }
 
-    /// Returns why `waiter` must wait, given the earlier requests in `plan`. Returns `None` if it
-    /// may begin, and then usually adds it to `plan`, so that later requests count its host as out
-    /// of service.
+    /// Returns why `waiter` must wait, given the earlier requests in `plan`, or `None` if it may
+    /// begin.
+    ///
+    /// If `waiter` may begin and would take its host out of service now, adds it to `plan`, so that
+    /// later requests count that host as out of service.
     fn schedule<'q>(&self, waiter: &'q Waiter<'a>, plan: &mut Plan<'a, 'q>) -> Option<Blocker> {
-        // While another host is rebooting, do not count a host with a queued reboot as out of
-        // service, because it cannot get the reboot lock yet.
+        // A queued reboot cannot get the reboot lock while another host is rebooting. In that case,
+        // do not count the waiting host as out of service.
         let is_reboot = |other: &Disruption<'_>| {
             other.is_trusted
                 && matches!(
@@ -313,8 +317,8 @@ impl<'a> Queue<'a> {
             || share_service()
     }
 
-    /// Returns whether `blocker` will clear by itself, because it is caused only by a reboot or by
-    /// a running turn in another rollout.
+    /// Returns whether `blocker` will clear by itself. It will if its only causes are reboots or
+    /// running turns in other rollouts.
     fn is_transient(&self, blocker: &Blocker) -> bool {
         let (Blocker::Obstacle(Obstacle::Out { host, .. })
         | Blocker::LastInstance {

@@ -13,7 +13,8 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, ListAnnounced, Obstacle, Phase};
 
-/// The inputs of the safety checks (fleet records and service announcements), with caches that the checks share.
+/// The context for checking whether a turn or a reboot may safely begin. It holds the rollout and
+/// drain records, the service announcements, and caches that the checks share.
 pub(super) struct Safety<'a> {
     pub(super) state: &'a FleetState,
     list_announced: ListAnnounced<'a>,
@@ -66,11 +67,12 @@ impl<'a> Safety<'a> {
             return Some(Blocker::Obstacle(Obstacle::Rebooting));
         }
 
-        // If this host has failed and the rollout has moved on without it, the host needs
-        // permission to retry the same change.
+        // If this host has failed and the rollout has moved on without it, block a retry of the
+        // same change. Allow the retry in any of these cases:
         //
-        // It needs no permission if the failed attempt replaced no files, or if it has nothing to
-        // roll back to.
+        // - The coordinator has allowed it (`failure.may_retry`).
+        // - The host has nothing to roll back to.
+        // - The failed attempt replaced no files.
         let failure = participant.state.failure()?;
         let request = participant.request.as_ref()?;
         let may_retry =
@@ -166,9 +168,9 @@ impl<'a> Safety<'a> {
         is_paused_by_loss || failed_services.any(has_last_instance)
     }
 
-    /// Returns a blocker if taking the waiter's host out of service would exceed its `at-once`
-    /// limit. Another host can count as out of service during a turn or a reboot, after a failed
-    /// change, and while it returns from a drain.
+    /// Returns a blocker if granting the request `waiter` would put more hosts out of service than
+    /// its `at-once` limit allows. Another host can count as out of service during a turn or a
+    /// reboot, after a failed change, and while it returns from a drain.
     fn check_capacity(
         &self,
         waiter: &Waiter<'a>,
@@ -202,8 +204,8 @@ impl<'a> Safety<'a> {
             .map(to_blocker)
     }
 
-    /// Returns whether `disruption` counts towards the waiter's `at-once` limit on hosts that are
-    /// out of service.
+    /// Returns whether the host of `disruption` counts as out of service when the request `waiter`
+    /// is checked against its `at-once` limit.
     pub(super) fn uses_capacity(&self, disruption: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
         let is_same_rollout = disruption.is_in_rollout_of(&waiter.planned);
         let is_exempt = match disruption.kind {
@@ -223,9 +225,9 @@ impl<'a> Safety<'a> {
             return hook.rollout.participants.contains_key(disruption.host);
         }
 
-        // `waiter` wants to reboot. Count `disruption` against it only if a hook causes the
-        // disruption, and the two hosts share a rollout. Do not count other reboots, because the
-        // reboot lock already limits them.
+        // `waiter` wants to reboot. Count `disruption` only if a hook causes it, and the disrupted
+        // host shares a rollout with the waiter's host. Ignore other reboots, because the reboot
+        // lock already limits their number.
         let has_both = |rollout: &Rollout| {
             [disruption.host, waiter.planned.host]
                 .into_iter()
@@ -329,20 +331,19 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns a blocker if the `planned` turn, drain or reboot would take down an instance that
-    /// keeps getting traffic. This happens when a hook that watches the instance's key, such as a
-    /// load balancer's, is failing.
+    /// Returns a blocker if the `planned` turn, drain or reboot would take down an instance whose
+    /// key is watched by a failing hook. A load balancer with a failing hook would keep sending
+    /// traffic to that instance.
     pub(super) fn check_followers(&self, planned: &Disruption<'a>) -> Option<Blocker> {
         if !Rule::FollowersConfirm.applies() {
             return None;
         }
 
-        // Also check the instances that this turn has already withdrawn. A load balancer may still
-        // route to them, if its hook failed because the backend list was empty.
+        // Also check the instances that this turn has already withdrawn. If a load balancer's hook
+        // has failed on an empty backend list, the load balancer may still route to them.
         //
-        // Skip a withdrawn instance if no other instance of its service is healthy. Waiting for the
-        // load balancer's hook would deadlock, because the backend list stays empty until this turn
-        // ends.
+        // Do so only if the service has another healthy instance. Without one, the backend list
+        // stays empty until this turn ends, so waiting for that hook to recover would deadlock.
         let is_in_turn = planned
             .hook
             .is_some_and(|hook| hook.participant.has_turn() && !hook.participant.is_broken());
@@ -366,9 +367,12 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns a blocker if it is not yet known whether an affected service runs on several hosts
-    /// at once, or has just failed over between them. Health checks will settle that. Without the
-    /// answer, an instance that the turn breaks could be mistaken for one that has failed over.
+    /// Returns a blocker while it is unknown whether an affected service is redundant. Two
+    /// announced instances may really run side by side, or one may just have taken over from the
+    /// other.
+    ///
+    /// The turn must wait until health checks show which is true. Before then, an instance that the
+    /// turn breaks could be mistaken for one that has failed over.
     fn check_redundancy(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
         let planned = &waiter.planned;
         let is_undecided = |instance: &ServiceInstance| {
@@ -468,8 +472,8 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns whether a new hook that affects `peer` is running for the first time, or is about to
-    /// retry a failed first run. A first run can happen without a rollout turn.
+    /// Returns whether the service instance `peer` is affected by a new hook's first run, or by an
+    /// upcoming retry of that run. A first run can happen without a rollout turn.
     fn is_in_first_run(&self, peer: &Member<'a>, planned: &Disruption<'a>) -> bool {
         self.state.hooks_of(peer.host).any(|(group, participant)| {
             let will_retry = participant.is_broken() && planned.group() == Some(group);
@@ -481,8 +485,8 @@ impl<'a> Safety<'a> {
         })
     }
 
-    /// Returns whether `disruption` makes the service instance `peer` unavailable as a substitute
-    /// during the `planned` disruption. An instance can be unavailable even while it is still
+    /// Returns whether `disruption` keeps the service instance `peer` from taking over traffic
+    /// during the `planned` turn, drain or reboot. This can be true even while `peer` is still
     /// announced.
     fn takes_out(
         &self,
@@ -494,11 +498,11 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // If the peer's host is itself waiting for `planned`, count `peer` as available. The two
-        // hosts would otherwise deadlock.
+        // Count `peer` as available if its host is itself waiting for the host of `planned`. The
+        // two hosts would otherwise deadlock.
         //
-        // A `planned` whose change has failed always goes first, because its host may retry the
-        // rollback at any time.
+        // If a change has failed on the host of `planned`, always let that host go first, because
+        // it may retry its rollback at any time.
         let is_waiting = disruption
             .hook
             .is_some_and(|hook| hook.participant.request.is_some())
@@ -511,8 +515,10 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // A failed hook may retry its rollback at any time, and so take a service down. Count
-        // `peer` as unavailable only if the failed hook is known to affect the peer's service.
+        // Count `peer` as unavailable if the disruption affects it. This includes a failed hook
+        // (`Broken`), which may retry its rollback at any time. But a failed hook counts only if it
+        // is in the same rollout as `planned`, names its services, or has already taken `peer`
+        // down.
         let has_disrupted_peer = disruption
             .hook
             .is_some_and(|hook| hook.participant.disrupted.contains(peer.key));
@@ -538,7 +544,7 @@ impl<'a> Safety<'a> {
             .filter(|member| is_peer(member, planned))
     }
 
-    /// Lists the instances that are announced under `key`.
+    /// Lists the service instances whose announced key is `key`. Several hosts may share one key.
     fn list_owners(&self, key: &str) -> &[Member<'a>] {
         let owners = self.owners.get_or_init(|| {
             let mut owners = BTreeMap::<_, Vec<_>>::new();
@@ -555,8 +561,9 @@ impl<'a> Safety<'a> {
     }
 }
 
-/// Returns whether `member` runs on another host than `planned`, and is either authenticated or in
-/// the same rollout.
+/// Returns whether the service instance `member` counts as a peer of the instances that `planned`
+/// takes down. A peer must run on a different host. An instance known only from an unauthenticated
+/// source counts only if its host is in the rollout of `planned`.
 fn is_peer(member: &Member<'_>, planned: &Disruption<'_>) -> bool {
     let is_in_rollout = || {
         planned

@@ -42,8 +42,9 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 ///
 /// # Errors
 ///
-/// The errors of [`Server::start`] and [`Server::run`], and [`Failure::Other`]: an inherited socket cannot be used, or
-/// the runtime or the signal handlers cannot be set up.
+/// - Any error of [`Server::start`] or [`Server::run`].
+/// - [`Failure::Other`]: an inherited socket cannot be used, or the runtime or the signal handlers
+///   cannot be set up.
 pub(crate) fn run_until_signal(
     mut config: MemberConfig,
     logging: Logging,
@@ -67,7 +68,8 @@ pub(crate) fn run_until_signal(
 
     install_restore(&mut config)?;
 
-    // Take the inherited sockets before other threads start, because doing so unsets the `LISTEN_*` environment variables.
+    // Take the inherited sockets before other threads start. Taking them unsets the `LISTEN_*`
+    // variables, and changing the environment is not thread-safe.
     let sockets = Sockets::inherited()?;
 
     let runtime = tokio::runtime::Runtime::new()
@@ -172,8 +174,11 @@ impl Observed {
         }
     }
 
-    /// Waits until the role or the certificate expiry differs from `known`. Changes of index and term are ignored.
-    /// A proxy checks only when its route changes, so the caller must also check the expiry periodically.
+    /// Waits until the daemon's role or its certificate's expiry status differs from `known`.
+    /// Ignores changes of index and term.
+    ///
+    /// On a worker, this wakes only when the route to the members changes. The caller must
+    /// therefore check for an expired certificate periodically too.
     async fn changed(&mut self, known: &Status, tls: &Tls) {
         loop {
             self.wait_for_update().await;
@@ -184,7 +189,8 @@ impl Observed {
         }
     }
 
-    /// Waits until the role may have changed. A proxy is notified of changes, but a member must poll.
+    /// Waits until the daemon's role may have changed. A worker waits for its route to the members
+    /// to change. Other daemons get no notification, so they sleep for one polling interval.
     async fn wait_for_update(&mut self) {
         if let Self::Proxy(route) = self
             && route.changed().await.is_ok()
@@ -308,8 +314,8 @@ enum Stalled {
     Driver(Duration),
 }
 
-/// Checks that a member's driver thread and disk respond within `limit`. A standby or proxy has neither, and always
-/// passes.
+/// Checks that a member's Raft driver thread and disk respond within `limit`. Always succeeds on a
+/// standby or worker, which does not run Raft.
 async fn check_liveness(condition: &Observed, limit: Duration) -> Result<(), Stalled> {
     let Observed::Server(condition) = condition else {
         return Ok(());
@@ -334,7 +340,8 @@ async fn check_liveness(condition: &Observed, limit: Duration) -> Result<(), Sta
 struct Status {
     /// A description of the server's role, its leader and the number of members.
     role: String,
-    /// The end of a member's status line: its index, its term and any divergence warning. It changes with every write.
+    /// The part of a member's status line that changes with every write: the index, the term and
+    /// any divergence warning.
     progress: String,
     /// When the server's certificate expired, if it has.
     expired: Option<Timestamp>,
@@ -418,9 +425,10 @@ fn describe_member(view: &AppliedState) -> Status {
     }
 }
 
-/// Returns a warning that names the initial voters that have not joined, if any. It tells the
-/// operator to stop any old etcd on those hosts, because after a migration that etcd has no leader
-/// and its clients time out.
+/// Returns a warning that names the initial voters that have not joined, if any.
+///
+/// The warning also tells the operator to stop etcd on those hosts. After a migration to oxetcd, a
+/// leftover etcd has no leader, so its clients time out.
 pub(super) fn describe_absent(store: &Store) -> Option<String> {
     let names = store.name_missing_voters().join(", ");
     (!names.is_empty()).then(|| {

@@ -24,8 +24,8 @@ pub(super) fn start(
 ) {
     let (connector, reloads) = if let Some(managed) = &tls.managed {
         // Authenticate to the members with this host's certificate. Remote clients cannot borrow
-        // that identity: a standby cannot check who is enrolled, so it forwards only requests from
-        // its local Unix socket.
+        // that identity, because the standby forwards only requests from its local Unix socket. (A
+        // standby cannot check whether a remote client is enrolled.)
         let mut connector = managed.tls.connector.clone();
         connector.is_required = true;
         (connector, None)
@@ -89,8 +89,8 @@ fn open_connector(config: &MemberConfig) -> Result<Connector, Error> {
     }
 }
 
-/// Reloads the connector's certificates whenever `reloads` changes. Runs until that channel closes,
-/// or returns at once if there is none.
+/// Reloads the connector's certificates whenever `reloads` changes, until that channel closes.
+/// Returns at once if `reloads` is `None`.
 async fn follow_reloads(connector: Connector, reloads: Option<watch::Receiver<u64>>) -> Option<()> {
     let mut reloads = reloads?;
     loop {

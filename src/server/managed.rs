@@ -116,8 +116,10 @@ impl ManagedTls {
         Ok(count)
     }
 
-    /// Waits until this member is up to date. Then warns about roles in `-roles-file` that differ from the cluster's, and
-    /// about roles in which `${host}` is not expanded.
+    /// Waits until this member is up to date, and then warns about:
+    ///
+    /// - Roles in `-roles-file` that the cluster lacks, or stores with different permissions.
+    /// - Roles whose permissions contain a `${host}` that is treated as literal text.
     pub(super) async fn warn_of_roles(self, service: Arc<Service>) {
         let is_secured = || service.applied().store.is_secured();
         while !is_secured() || service.barrier().await.is_err() {
@@ -162,8 +164,10 @@ pub(super) fn is_recorded(prepared: &PreparedMember) -> bool {
 }
 
 /// Fails unless the options turn managed TLS on, or explicitly turn it off. Call this for a member
-/// whose cluster uses managed TLS. Otherwise, losing the systemd drop-in that sets `-tls` would
-/// silently leave the member's ports unprotected.
+/// whose cluster uses managed TLS.
+///
+/// Without this check, losing the systemd drop-in that sets `-tls` would silently leave the
+/// member's ports unprotected.
 pub(super) fn check_kept(config: &MemberConfig) -> Result<(), Failure> {
     if config.managed.is_on || config.managed.is_declined {
         return Ok(());

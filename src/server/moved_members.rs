@@ -1,7 +1,8 @@
-//! Finds members whose address changed while there was no leader to record it.
+//! Finds members whose address changed while there was no leader to record the new address.
 //!
-//! If all members change addresses at once, each knows only the others' old addresses. A member without a leader therefore
-//! probes the addresses in its options, and the addresses registered with its discovery token.
+//! If all members change addresses at once, each knows only the others' old addresses. A member
+//! without a leader therefore probes its configured peers, and the addresses registered with its
+//! discovery token.
 
 use std::time::Duration;
 
@@ -18,10 +19,10 @@ use crate::transport::{Inbox, Local, Purpose, Report, dial};
 use crate::util::tick::wait_for_tick;
 
 /// The interval between searches for members whose address has changed. Searches run only while
-/// there is no leader, and an election usually finishes within this interval.
+/// there is no leader. The interval is long enough for a normal election to finish.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The state needed to find members whose addresses have changed.
+/// A background search for members whose addresses have changed. It runs while there is no leader.
 pub(super) struct Search {
     local: Local,
     spec: MemberSpec,
@@ -30,7 +31,8 @@ pub(super) struct Search {
 }
 
 impl Search {
-    /// Prepares a search. `local` and `spec` identify this member to its peers.
+    /// Prepares the search for members whose addresses have changed. `local` and `spec` identify
+    /// this member to its peers.
     ///
     /// # Errors
     ///
@@ -100,7 +102,8 @@ impl Search {
     }
 }
 
-/// Dials `address`, and returns an address change report if the host there is one of `members`.
+/// Dials `address`. If the host there is one of `members`, returns a `Report::AddressChanged` for
+/// that member.
 async fn identify(local: &Local, address: &Address, members: &[Member]) -> Option<Report> {
     let link = dial(local, None, address, Purpose::AddressCheck)
         .await

@@ -1,7 +1,8 @@
-//! Detects peers that belong to a different cluster, as can happen after a reinstall or restore.
+//! Detects peers that belong to a different cluster, as can happen after a reinstall or restore,
+//! and logs a warning.
 //!
-//! This member then logs a warning. If its own store is still unused, it may stop in order to join
-//! the other cluster.
+//! If this member is alone and holds no client data yet, it may also stop, so that it can join the
+//! other cluster at its next start.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,8 +88,9 @@ impl OtherClusters {
     /// Detects that a configured peer has founded a separate cluster. Runs only while this member's
     /// own cluster is unused and has no other members.
     ///
-    /// Returns a failure if the peer's cluster is larger, or if the peer has the lower address.
-    /// This member then stops, and joins the peer's cluster at its next start.
+    /// Returns a failure if the peer's cluster has more members or, as a tiebreak, if the peer's
+    /// address sorts before this member's. This member then stops, and joins the peer's cluster at
+    /// its next start.
     async fn watch_rivals(&self) -> Option<Failure> {
         let others = self.spec.list_others([], &self.config.peers);
         let own_address = peer_address(&self.spec.peer_url).ok()?.to_string();
@@ -117,9 +119,9 @@ impl OtherClusters {
         None
     }
 
-    /// Lists the other hosts registered with the discovery token, because they may have been
-    /// restored as separate clusters. Returns nothing unless this member was itself restored or
-    /// recovered.
+    /// Lists the other hosts that are registered with the discovery token. Returns an empty list
+    /// unless this member was restored or recovered. In that case, the other hosts may have been
+    /// restored too, as separate clusters.
     async fn list_registered(&self) -> Vec<Address> {
         if self.founding == Some(Founding::Forced)
             && let Ok(Some(tokens)) = super::tls::token_directory(&self.config)
@@ -223,12 +225,13 @@ impl OtherClusters {
         true
     }
 
-    /// Returns whether this member may abandon its cluster to join another. Two conditions must
-    /// hold:
+    /// Returns whether this member may abandon its cluster to join another. All of these conditions
+    /// must hold:
     ///
-    /// - It founded its cluster alone, is still the only member, and stores no client data.
-    /// - Its options let it, after a restart, wait for the other cluster to contact it and then
-    ///   trust that cluster.
+    /// - The member founded its cluster alone, is still the only member, and stores no client data.
+    /// - After a restart, the member would listen for a connection from the other cluster.
+    /// - The member can authenticate the other cluster, or is configured to trust any peer that
+    ///   reaches it.
     fn may_yield(&self) -> bool {
         let config = &self.config;
         let store = &self.handle.applied().store;

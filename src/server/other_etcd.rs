@@ -18,8 +18,8 @@ const LIST: &str = "OXETCD_OTHERS_LIST";
 /// etcd ran more recently than oxetcd.
 const NEWER: &str = "OXETCD_NEWER_DATA";
 
-/// Checks that starting with the data directory `directory` would not ignore the data of an
-/// existing etcd on this host.
+/// Fails if an existing etcd on this host has data that oxetcd would ignore when started with the
+/// data directory `directory`.
 ///
 /// # Errors
 ///

@@ -1,4 +1,5 @@
-//! Applies a server's options to its ports: addresses, protocols, connection limits and host checks.
+//! Applies a server's options to its ports: addresses, protocols, connection limits and allowed
+//! `Host` headers.
 
 use std::sync::Arc;
 

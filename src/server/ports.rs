@@ -71,7 +71,8 @@ pub(crate) enum PortError {
     /// A bound socket cannot start listening.
     #[error("cannot listen on {at}: {error}")]
     Open {
-        /// The socket's address, or the option's name if the address is unknown.
+        /// The socket's address, or else the name of the option that configures the socket, such as
+        /// `-unix-socket`.
         at: String,
         error: io::Error,
     },
@@ -90,7 +91,7 @@ fn explain_bind(error: &io::Error, flag: &str) -> String {
     }
 
     let bind_flag = match flag.strip_suffix("-addr") {
-        // Suggest the same flag, because these options have no separate bind address.
+        // Suggest `flag` itself, because it has no companion option such as `-bind-addr`.
         None | Some("-metrics") => flag.to_owned(),
         Some("-v3") => "-bind-addr".to_owned(),
         Some(prefix) => format!("{prefix}-bind-addr"),
@@ -165,8 +166,8 @@ impl Port {
             hides_v2: !etcd3.has_v2,
             hides_gateway: !etcd3.has_gateway,
             ignores_common_names: !etcd3.has_certificate_users,
-            // Do not treat every client with a certificate as an administrator under managed TLS,
-            // because its TLS handshake does not verify who signed the certificate.
+            // With managed TLS, a client certificate alone must not make its holder an
+            // administrator, because the handshake does not verify who signed the certificate.
             certifies_administrators: config.is_etcd3 && !config.managed.is_on,
             hosts: (!hosts.is_empty()).then(|| hosts.as_slice().into()),
             ..ListenerOptions::default()
@@ -268,7 +269,8 @@ impl Port {
         }
     }
 
-    /// Returns the resource budget that the port's clients share.
+    /// Returns the limits that all clients of this port share, such as the limits on open
+    /// connections and watches.
     pub(super) fn budget(&self) -> Arc<Budget> {
         self.budget.clone()
     }
@@ -282,7 +284,7 @@ impl Port {
     ///
     /// # Errors
     ///
-    /// [`PortError::UnknownPort`].
+    /// [`PortError::UnknownPort`]: the assigned port cannot be read from the socket.
     pub(crate) fn url(&self, address: &PortAddress) -> Result<String, PortError> {
         match &self.state {
             State::Reserved(sockets) if !sockets.is_empty() => {
@@ -298,7 +300,8 @@ impl Port {
     ///
     /// # Errors
     ///
-    /// [`PortError::Open`] or [`PortError::Inherited`].
+    /// - [`PortError::Open`]: a socket cannot start listening.
+    /// - [`PortError::Inherited`]: the socket inherited from systemd cannot be used.
     pub(crate) fn show(&mut self, endpoint: Endpoint) -> Result<(), PortError> {
         if let State::Open(endpoint_sender, _) = &self.state {
             endpoint_sender.send_replace(endpoint);
@@ -461,9 +464,9 @@ fn bind_first(
                 SockRef::from(&socket).set_only_v6(is_v6_only)?;
             }
 
-            // Try without SO_REUSEADDR first, so that no other process can bind the port before
-            // this socket listens. Clearing the option after the bind is not enough, because some
-            // kernels remember that it was set.
+            // Try without SO_REUSEADDR first, because that option would let another process bind
+            // the port before this socket listens. Setting it just for the bind is not safe either:
+            // some kernels remember that it was set.
             if socket.bind(address).is_err() {
                 // Retry with SO_REUSEADDR, because the previous process's connections may still be closing.
                 socket.set_reuseaddr(true)?;

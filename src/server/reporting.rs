@@ -40,7 +40,8 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// The minimum interval between reports. Changes during the pause are batched into the next report.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The interval at which a member checks for unsaved status changes, because not every change sends a notification.
+/// The interval at which a member polls its hook and service statuses for changes to save to disk.
+/// Polling is needed because not every change sends a notification.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Creates the reporter that builds this host's status report.
@@ -120,7 +121,7 @@ pub(super) fn keep_statuses(
 /// when it changes, or when the member does not have it.
 pub(super) struct WorkerReports {
     reporter: Arc<Reporter>,
-    /// The last member that was polled, and its response to the heartbeat.
+    /// The address of the last polled member, and the `HEARTBEAT_HEADER` of its response.
     polled: watch::Sender<Option<(Address, Option<HeaderValue>)>>,
 }
 

@@ -68,9 +68,10 @@ impl Standby {
         }
     }
 
-    /// Creates a temporary standby that redirects clients to the leader while this host's damaged
-    /// member is replaced. This standby never tries to join. `stop` must be the sender for the stop
-    /// signal in `policy`.
+    /// Creates a temporary standby for a host whose member is being replaced because its data is
+    /// damaged. The standby redirects clients to the leader, and never tries to join.
+    ///
+    /// `stop` must be the sender for the stop signal in `policy`.
     pub fn of_damaged(
         name: String,
         members: &MemberList,

@@ -247,7 +247,8 @@ fn check_certificate_usage(config: &MemberConfig) -> [Result<Option<String>, Fai
         }
     });
 
-    // Skip the check on a proxy, which has no peer port and uses this certificate only as a client.
+    // Do not check the peer certificate on a worker. A worker has no peer port, and uses that
+    // certificate only as a client.
     let peer = match &config.peer_tls {
         Some(files) if config.proxy.is_none() => Some(roles::check_peer(
             files,

@@ -40,11 +40,12 @@ impl From<SocketError> for Failure {
     }
 }
 
-/// Opens the socket with the configured mode and group, replacing a stale socket file if there is one.
+/// Opens the socket with the configured mode and group, replacing a stale socket file if there is
+/// one.
 ///
 /// # Errors
 ///
-/// [`SocketError`].
+/// [`SocketError`]: the path is in use, the group cannot be set, or a system call fails.
 pub(super) fn open(options: &UnixSocket) -> Result<UnixListener, SocketError> {
     let path = &options.path;
     let system = |error| SocketError::System(path.clone(), error);

@@ -1,8 +1,8 @@
 //! `etcd -dry-run`: checks whether oxetcd could replace this host's etcd. It changes nothing, so
 //! etcd can keep running.
 //!
-//! `launch` finds etcd's options, in the systemd unit or in the running process. The checks of the
-//! data and the members are in `crate::bootstrap`.
+//! The `launch` module reads etcd's options from the systemd unit or the running process.
+//! `crate::bootstrap` checks etcd's data and its cluster's members.
 
 mod launch;
 mod process;
@@ -127,8 +127,8 @@ fn check() -> Result<Forecast, Failure> {
     };
 
     runtime.block_on(async {
-        // Skip the checks of unset options if a configuration file was unreadable (`is_whole` is
-        // false), because that file may set them.
+        // If a configuration file was unreadable (`is_whole` is false), check only the options that
+        // are known to be set. The other options may be set in the unreadable file.
         let knows_peer_tls = is_whole || config.peer_tls.is_some();
         let connector = check_tls(&config, &mut forecast);
         let peers = if knows_peer_tls { connector } else { None };
@@ -171,8 +171,8 @@ fn check_options(launch: &Launch, forecast: &mut Forecast) -> (Option<MemberConf
     (None, false)
 }
 
-/// Returns the configuration whose data directory the dry run should check. If etcd is running, its
-/// data directory is chosen, even if the options name a different directory.
+/// Returns a configuration that names the data directory for the dry run to check. If etcd is
+/// running, uses the directory of that etcd process, even if `config` names a different one.
 fn choose_data(
     config: Option<MemberConfig>,
     is_whole: bool,

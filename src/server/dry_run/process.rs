@@ -89,7 +89,7 @@ impl EtcdProcess {
         })
     }
 
-    /// Returns whether `directory` is this process's data directory. Compares inodes, because a
+    /// Returns whether the etcd process keeps its data in `directory`. Compares inodes, because a
     /// process in a container may see a different directory at the same path.
     pub(super) fn has_data_in(&self, directory: &Path) -> bool {
         identify(&directory.join(DATABASE)).is_ok_and(|found| found == self.database)

@@ -186,8 +186,8 @@ impl Enrolment {
         &self.record.name
     }
 
-    /// Returns a receiver for the error of the latest check-in. The value is `None` after a
-    /// success.
+    /// Returns a receiver for the error of the latest check-in, the periodic request with which the
+    /// worker stays enrolled. The value is `None` after a success.
     pub(super) fn refusal(&self) -> watch::Receiver<Option<String>> {
         self.refusal.subscribe()
     }
@@ -309,7 +309,8 @@ impl Enrolment {
     /// the worker is not currently accepted.
     ///
     /// The token is sent only to a server whose certificate comes from the CA that the token names.
-    /// The worker's other trusted CAs may be compromised, if their peer secret was stolen.
+    /// The worker's other CAs are not trusted with the token, because the peer secret behind one of
+    /// them may have been stolen.
     async fn ask(&self, upstream: &Upstream, address: &Address) -> io::Result<Verdict> {
         if upstream.dialer.is_stalled(address) {
             return Err(io::ErrorKind::TimedOut.into());
@@ -338,8 +339,8 @@ impl Enrolment {
         self.send(connect(address, &self.tls).await?, None).await
     }
 
-    /// Sends a check-in over a dedicated connection, which a member serves even if this host is not
-    /// enrolled.
+    /// Sends a check-in over a dedicated connection. A member answers on that connection even if
+    /// this host is not enrolled.
     async fn send(
         &self,
         mut connection: Connection,

@@ -51,7 +51,7 @@ impl Polled {
 #[derive(Clone, Copy)]
 pub(super) struct Poller<'a> {
     pub(super) upstream: &'a Upstream,
-    /// The cluster id and member addresses that were in use when the check began.
+    /// The cluster id and member addresses that were in use when this round of polls began.
     pub(super) route: &'a Route,
     /// The previous poll result. Its member list is reused as long as `members_digest` is
     /// unchanged.

@@ -13,12 +13,13 @@ use crate::cluster::Address;
 use crate::membership::client::list_reasons;
 use crate::net::liveness::Freshness;
 
-/// How long to wait for each further response once an unhealthy member has responded. The limit
-/// keeps an unresponsive member from delaying the next health check.
+/// The timeout for each further response in a search for a healthy member. It applies once an
+/// unhealthy member has responded, and keeps an unresponsive member from delaying the next health
+/// check.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
-/// The store index from which a cluster counts as recovered or restored, rather than newly founded.
-/// A recovery or restore makes the index jump above this value.
+/// The lowest store index that identifies a cluster as recovered or restored, rather than newly
+/// created. A recovery or restore makes the index jump above this value.
 const RECOVERED_INDEX_MIN: u64 = 1_000_000_000;
 
 /// The reason why a search found no usable member.
@@ -64,8 +65,9 @@ impl<'a> Search<'a> {
         self.unhealthy.is_some()
     }
 
-    /// Polls `addresses` concurrently, and returns the first healthy member. Follows referrals from
-    /// peer ports, and polls each address at most once per search.
+    /// Polls `addresses` concurrently, and returns the first healthy member. If an address turns
+    /// out to be a peer port, also polls the client addresses that it returns. Each address is
+    /// polled at most once per search.
     pub(super) async fn ask(&mut self, mut addresses: Vec<Address>) -> Option<Polled> {
         let poller = self.poller;
         let mut pending = FuturesUnordered::new();

@@ -76,8 +76,9 @@ pub(in crate::server) struct Tracker {
     placement: Placement,
     /// The last poll response from the member that currently receives the forwarded requests.
     last: Option<Polled>,
-    /// The start of the `PEERS_INTERVAL` wait before the configured `peers` may be polled again. It
-    /// is reset by each check that finds a healthy member or may poll those peers.
+    /// The time of the last check that found a healthy member, or at which a poll of the `-peers`
+    /// addresses was due. The next such poll is due `PEERS_INTERVAL` later. The wait is skipped if
+    /// the cluster has never been reached, or if all known members are gone.
     members_verified: Instant,
     /// The reason why enrolment failed. If set, it is reported as the cause when no member is
     /// usable.
@@ -236,7 +237,8 @@ impl Tracker {
         is_healthy
     }
 
-    /// Makes `member` the destination of future requests, and saves its member list.
+    /// Makes `member` the destination of future requests, and saves the list of cluster members
+    /// that it reported.
     fn adopt(&mut self, member: Polled, departure: Departure) {
         let route = self.placement.make_route(&member);
         self.record(&route);
@@ -268,9 +270,9 @@ impl Tracker {
         self.upstream.set_route(new, departure);
     }
 
-    /// Switches a worker back to the member that it prefers to forward requests to. Requests are
-    /// paused during the switch, so that none fails. Returns `None` if no switch is due, or if it
-    /// is not possible now.
+    /// Switches this worker's forwarding back to its preferred member. Requests are paused during
+    /// the switch, so that none fails. Returns `None` if no switch is due, or if switching is not
+    /// possible now.
     async fn return_home(&mut self) -> Option<()> {
         if self.leader.is_some() {
             return None;
@@ -350,9 +352,9 @@ impl Tracker {
             return Ok(found);
         }
 
-        // Give the current member a last chance before switching to another. Add a hard timeout,
-        // because `poll_healthy` keeps waiting as long as the member answers other requests. Even a
-        // member without a quorum may answer those.
+        // Poll the current member once more before switching to another. Add a hard timeout,
+        // because `poll_healthy` keeps waiting as long as the member answers other requests, which
+        // it may do even without a quorum.
         let polling = poller.poll_healthy(in_use, Freshness::Recent, LAST_CHANCE);
         let recovered = timeout(LAST_CHANCE, polling).await.ok().flatten();
         Ok(recovered.unwrap_or(found))
@@ -390,8 +392,9 @@ impl Tracker {
             return Ok(member);
         }
 
-        // Assume that a member whose connection has stalled still exists. This limits fallbacks to
-        // the configured peer addresses, where that member would time out again.
+        // If any known member still exists, poll the configured peers only when `asks_peers` is
+        // set. Count a member with a stalled connection as existing, because polling it through the
+        // peers would only time out again.
         let is_stalled = |member| self.upstream.dialer.is_stalled(member);
         let members_exist =
             search.has_reached_member() || poller.route.members.iter().any(is_stalled);
@@ -405,7 +408,7 @@ impl Tracker {
         }
 
         // Use discovery only if no member responded, because a slow discovery service would delay
-        // the next check.
+        // the next poll of the members.
         if let Some(tokens) = &self.tokens
             && !search.has_reached_member()
         {

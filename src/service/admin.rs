@@ -23,8 +23,8 @@ impl Service {
         }
 
         if self.applied().store.hosts().is_managed {
-            // Wait until the local store is up to date, because the change to a role's v3 key
-            // ranges is computed from its current ranges.
+            // Wait until the local store is up to date, because a role's new v3 key ranges are
+            // computed from the ranges in that store.
             self.barrier().await?;
         }
 

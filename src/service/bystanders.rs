@@ -34,9 +34,9 @@ impl Bystanders {
         }
 
         let records = by_client.entry(host.clone()).or_default();
-        // When the client's hook restarts (`seen` is 0), forget its failure so that it can try
-        // again. `rollout resume` cannot do this, because a client's records exist only in this
-        // member's memory.
+        // If the client's hook has restarted (`seen` is 0), forget its earlier failure so that it
+        // can try again. The operator cannot use `rollout resume` for this: that command changes
+        // only replicated records, and a client's records exist only in this member's memory.
         if request.seen == 0 {
             records.rollouts.remove(&group);
         }

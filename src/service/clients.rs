@@ -10,7 +10,7 @@ use crate::cluster::join_token::P256Key;
 use crate::membership::enrolment::Issued;
 use crate::net::managed::read_public_key;
 
-/// The maximum lifetime of a certificate that expires, in seconds (100 years).
+/// The longest TTL that a client certificate can be given, in seconds (100 years).
 const TTL_MAX: u64 = 36_525 * 24 * 3600;
 
 impl Service {

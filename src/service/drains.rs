@@ -25,12 +25,14 @@ const WAIT_MAX: Duration = Duration::from_secs(10);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The handling of an operator's drain that cannot be granted yet. It is sent as the query
-/// parameter `mode`, because members of earlier releases refuse unknown fields in the body
-/// ([`DrainOrder`]).
+/// The action to take if an operator's drain cannot be granted yet.
+///
+/// The mode is sent as the query parameter `mode`, because members of earlier releases reject
+/// unknown fields in the request body ([`DrainOrder`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DrainMode {
-    /// The member waits briefly, and then responds with an error. This is the default.
+    /// The member waits briefly, and responds with an error if the drain is still blocked. This is
+    /// the default.
     Wait,
     /// The member responds with [`Verdict::Wait`] at once.
     Try,
@@ -170,8 +172,8 @@ impl Service {
 
     /// Lists the services that `host` last reported, for inclusion in a drain or similar request.
     ///
-    /// Returns an empty list from cluster version 6 on, because the coordinator then reads and
-    /// authorizes the reports itself.
+    /// Returns an empty list if the cluster has a rollout coordinator (from cluster version 6 on).
+    /// The coordinator reads the hosts' reports and checks their permissions itself.
     pub(super) fn list_reported_services(
         &self,
         reports: &Reports,

@@ -131,8 +131,9 @@ impl Service {
             self.change_records(change).await?;
         }
 
-        // Free the reboot lock only for revoked workers. Revocations are looked up by enrolment
-        // name, and only workers hold the lock under that name.
+        // Free the reboot lock if a revoked worker holds it. Ignore other kinds of holder:
+        // `is_revoked` needs the name under which a host enrolled, and only workers take the lock
+        // under that name.
         let is_revoked_worker = |holder: &RebootHolder| {
             holder.is_worker
                 && holder

@@ -26,7 +26,8 @@ const GATHER_TIMEOUT: Duration = Duration::from_millis(300);
 /// The maximum number of hooks that one response lists as not having applied a change.
 const PENDING_MAX: usize = 100;
 
-/// A state hook that watches announced keys, taken from a trusted host report.
+/// A state hook that watches announced keys, such as a load balancer's hook. Its data comes from
+/// the status report of a trusted host.
 pub(super) struct Follower {
     pub(super) name: FollowerName,
     facts: FollowerFacts,
@@ -135,8 +136,11 @@ fn find_progress(
     }
 }
 
-/// Lists the hooks in `report` that watch announced keys and match `is_wanted`. Skips a hook if
-/// `sender` may not read its keys.
+/// Lists the hooks in `report` that watch announced keys and match `is_wanted`. Skips a hook in two
+/// cases:
+///
+/// - The report's `sender` may not read all of the hook's keys.
+/// - The hook is failing, and its host is drained.
 pub(super) fn list_followers(
     store: &Store,
     sender: &Principal,

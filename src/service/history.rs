@@ -65,7 +65,8 @@ impl Service {
             .await
     }
 
-    /// Returns the keys under the queried prefixes, from which a host loads its hook definitions.
+    /// Returns the keys below the prefixes in `query`. A host loads its hook definitions from these
+    /// prefixes.
     pub(crate) async fn read_hook_keys(
         &self,
         caller: Principal,
@@ -93,8 +94,7 @@ impl Service {
         Ok(())
     }
 
-    /// Returns the keyspace (v2 or v3) that is affected by `order`, which is an operation such as
-    /// an apply or an undo.
+    /// Returns the keyspace (v2 or v3) that an operation such as an apply or an undo affects.
     pub(crate) fn find_changed_keyspace(&self, order: &HistoryOperation) -> Option<Api> {
         let store = self.applied().store.clone();
         store.find_changed_keyspace(order)
@@ -116,8 +116,8 @@ impl Service {
             order,
         };
 
-        // Include the caller and the operation in the deduplication token. A request then counts as
-        // a retry only if they match as well as the idempotency key.
+        // Hash the whole command into the deduplication token. A request then counts as a retry
+        // only if its idempotency key, caller and operation all match.
         command.token = hash::wide(&encode_history_command(&command));
         let encoded = encode_history_command(&command);
         let command = Arc::new(command);

@@ -94,7 +94,6 @@ fn group_hosts(store: &Store, reports: &Reports) -> BTreeMap<(Api, String), Vec<
     groups
 }
 
-/// Lists the roles of the enrolled workers.
 fn list_worker_roles(store: &Store) -> BTreeSet<String> {
     let hosts = store.hosts().iter().map(|(_, host)| host);
     hosts

@@ -63,21 +63,22 @@ pub(super) struct Registrar {
     pub(super) uses: Uses,
     pub(super) administration: Administration,
     activity: Mutex<Activity>,
-    /// A value whose change makes open connections recheck their access. Its fields are:
+    /// A channel that makes open connections recheck their access whenever its value changes. The
+    /// value consists of:
     ///
     /// 1. The number of times that a host has lost access.
     /// 2. The number of times that the peer secrets were replaced.
     /// 3. Whether access control is on.
-    /// 4. The expired host keys.
+    /// 4. The IDs of the hosts' expired TLS keys.
     epoch: watch::Sender<(u64, u64, bool, Vec<KeyId>)>,
 }
 
 /// The time of each host's last check-in, and the state of the rate limiters.
 #[derive(Default)]
 struct Activity {
-    /// The time of each host's last check-in, direct or relayed by a follower, by the ID of its TLS
-    /// key. If no check-in is known, this is the time at which another host first tried to enrol
-    /// under its name.
+    /// The time of each host's last check-in, indexed by the ID of the host's TLS key. Includes
+    /// check-ins that other members have relayed. A host without a known check-in gets an entry
+    /// when `is_silent` first asks about it.
     heard: BTreeMap<KeyId, Instant>,
     /// The time at which each rate limiter's token bucket will be full again. Each enrolled host
     /// has its own bucket, indexed by the ID of its TLS key. New enrolments share the bucket at
@@ -183,8 +184,8 @@ impl Activity {
     /// Returns whether the host with the public key `key` has not checked in for at least
     /// [`SILENCE`]. Time before this member became the leader does not count.
     fn is_silent(&mut self, key: KeyId, time_as_leader: Duration, now: Instant) -> bool {
-        // If the leader has never heard from this host, count it as heard now, because another
-        // member may have just enrolled it.
+        // If the leader has no check-in from this host, measure the silence from now. Another
+        // member may have only just enrolled the host.
         let heard = *self.heard.entry(key).or_insert(now);
         now.duration_since(heard).min(time_as_leader) >= SILENCE
     }
@@ -303,24 +304,27 @@ impl Service {
                 .map(|(key, _)| *key)
                 .collect();
             for keys in keys.chunks(KEYS_MAX) {
-                // Ignore a failure, because the hosts check in again within seconds.
+                // Ignore a failure, because the workers check in again within seconds, and those
+                // check-ins are relayed too.
                 let request = Presence::Heard(keys.to_vec());
                 let _ = registrar.administration.send_presence(&request).await;
             }
         }
     }
 
-    /// Handles a follower's message, which either relays workers' check-ins or asks whether one
-    /// worker has stopped checking in.
+    /// Handles a follower's message about which workers are alive:
     ///
-    /// Returns true only if this member is the leader and that worker has stopped checking in.
+    /// - `Heard` lists the workers that have checked in. Records them, and returns false.
+    /// - `IsSilent` asks whether one worker has stopped checking in. Returns the answer.
+    ///
+    /// Does nothing and returns false if this member is not the leader.
     pub(crate) fn handle_presence(&self, request: &Presence) -> bool {
         let time_as_leader = self.find_time_as_leader();
         let now = Instant::now();
 
-        // Ignore the request unless this member is the leader. A former leader that recorded these
-        // check-ins would forward them to the new leader, which would make them look more recent
-        // than they are.
+        // Ignore the request unless this member is the leader. If a former leader recorded relayed
+        // check-ins, it would relay them again. The new leader would then record them as more
+        // recent than they are.
         if time_as_leader.is_zero() {
             return false;
         }
@@ -349,8 +353,8 @@ impl Service {
 
     /// Enrols a worker, or records that an enrolled host is alive.
     ///
-    /// An enrolled host needs no valid join token. If the host presents a new token that is
-    /// unacceptable, the check-in still succeeds, and returns the token's error as
+    /// A host that is already enrolled does not need a join token. If it sends a new token that
+    /// cannot be accepted, the call still succeeds, and returns the token's error as
     /// `Ok(Some(error))`.
     pub(crate) async fn check_in(
         &self,
@@ -401,10 +405,10 @@ impl Service {
         Ok(checked.and_then(Result::err))
     }
 
-    /// Records that an enrolled worker holds another join token.
+    /// Records that an enrolled worker has presented an additional join token.
     ///
-    /// Tokens for other roles are recorded too, because a revoked worker could enrol again with any
-    /// token that it holds.
+    /// The token is recorded even if it is for another role. If the worker is revoked later, the
+    /// cluster must know every token with which the worker could enrol again.
     async fn record_later_token(&self, key: KeyId, claims: Claims) -> Result<(), HostError> {
         let Claims {
             id,
@@ -447,8 +451,8 @@ impl Service {
         found
     }
 
-    /// Returns one MAC of a host's TLS key ID for each peer secret. Each secret has its own CA, and
-    /// the host can later present the MAC to prove that it has received that CA.
+    /// Returns MACs of a host's TLS key ID, one for each peer secret. Each secret has its own CA.
+    /// By presenting a MAC later, the host proves that it has received the corresponding CA.
     pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {
         self.registrar()
             .map(|registrar| registrar.tls.endorse(key))
@@ -577,9 +581,10 @@ impl Service {
         self.commit(change).await
     }
 
-    /// Dry-runs a change on a clone of the store before the change is committed. This yields a
-    /// typed error, and keeps commands out of the Raft log if the cluster version does not support
-    /// them.
+    /// Dry-runs `change` on a clone of the store. Doing so before the commit has two purposes:
+    ///
+    /// - The caller gets a refusal as a typed `HostRefusal`.
+    /// - A command that the cluster version does not support never enters the Raft log.
     fn try_change(&self, change: &HostChange) -> Result<(), HostRefusal> {
         let mut trial = self.applied().store.clone();
         trial.change_hosts(change)

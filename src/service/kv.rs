@@ -42,11 +42,14 @@ impl Service {
         })
     }
 
-    /// Commits a write or a transaction, and redacts the result for the caller.
+    /// Commits a write or a transaction. Removes from the result what the caller may not read.
     ///
-    /// The log entry carries a hash of the access rules that authorized it. Before the entry is
-    /// applied, the rules may change, or the history may start tracking its key. The entry then has
-    /// no effect, and the command is authorized and proposed again.
+    /// The command is authorized and proposed again if its log entry had no effect for either of
+    /// these reasons:
+    ///
+    /// - The access rules changed in the meantime. The entry carries a hash of the rules to detect
+    ///   this.
+    /// - The history started tracking the command's key in the meantime.
     ///
     /// `author` is called only for keys that the history tracks.
     pub(crate) async fn write(
@@ -68,9 +71,10 @@ impl Service {
             };
             let Some((check, redaction)) = permit else {
                 let rules = self.applied().store.access_hash();
-                // If the access rules have changed since the last attempt, return `RulesChanged`,
-                // so that the client resends the request. A denial could be wrong, because the
-                // request's credentials may have been ignored under rules that required no login.
+                // If the access rules have changed since the last attempt, return `RulesChanged`
+                // instead of a denial. The old rules may have required no login, so the request's
+                // credentials may have been ignored. `RulesChanged` makes the client resend the
+                // request.
                 let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };

@@ -11,11 +11,13 @@ use super::{Service, unix_time};
 use crate::access::hosts::{Host, HostChange, Hosts, KeyId};
 use crate::util::tick::wait_for_tick;
 
-/// The minimum interval between a member's writes of TLS key last-use times to the Raft log.
+/// The minimum interval between the Raft log entries in which a member records when hosts last used
+/// their TLS keys.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The resolution, in seconds, of the stored time at which a client or worker last used its TLS
-/// key. Periods are aligned to the wall clock, so that one log entry updates all connected hosts.
+/// The periods, in seconds, for recording when a client or a worker last used its TLS key. The
+/// stored time is updated at most once per period. Periods begin at the same time for all hosts, so
+/// that their updates can share one log entry.
 const CLIENT_PERIOD: u64 = 60;
 const WORKER_PERIOD: u64 = 3600;
 
@@ -38,8 +40,8 @@ impl Uses {
         used.connections.clone()
     }
 
-    /// Returns each host's TLS key ID and last-use time, if the time in the store needs updating.
-    /// Also stops tracking TLS keys that belong to no host.
+    /// Lists the TLS keys whose last-use time in the store needs updating, each with the time to
+    /// record. Also stops tracking TLS keys that belong to no host.
     fn collect_unrecorded(&self, hosts: &Hosts, now: u64) -> Vec<(KeyId, u64)> {
         let mut unrecorded = Vec::new();
         self.lock().retain(|key, used| {

@@ -129,8 +129,9 @@ impl Clock {
         let now = applied.now();
         let mut zero = applied.store.wall_clock_zero();
         if zero == WallTime::default() {
-            // Compute `zero` from this host's wall clock if the store has no value for it. A
-            // migrated store gets that value only once the leader has seen a key with a TTL.
+            // Fall back to this host's wall clock if the store does not record when the cluster's
+            // clock read zero. A migrated store lacks that time until the leader has seen a key
+            // with a TTL.
             let wall = crate::consensus::wall_clock().as_nanos();
             zero = WallTime::from_nanos(wall.saturating_sub(now.as_nanos()));
         }

@@ -12,23 +12,23 @@ use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, Rollou
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The longest silence required of a daemon that holds a turn, before it is presumed gone and
-/// another daemon with the same host name may proceed. Applies only to requests that take no
-/// service down.
+/// The longest that a daemon holding a turn must be silent before a new daemon with the same host
+/// name may proceed. This cap applies only to requests that take no service down.
 ///
-/// Other requests can require silence for the sender's whole uptime. One delayed message from the
-/// old process can then make a restarted daemon look like a clone indefinitely.
+/// Without the cap, the holder must have been silent since the new daemon started. One delayed
+/// message from a dead holder could then block the new daemon indefinitely.
 const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// The margin by which a daemon's uptime must exceed a rollout turn's age to show that the daemon
-/// started before the turn. It allows for clock skew and for delays in granting the turn.
+/// The allowance for clock skew and for delays in granting a rollout turn. A daemon counts as
+/// started before a turn only if its uptime exceeds the turn's age by this much.
 const GRANT_TIME_TOLERANCE: Duration = Duration::from_secs(10);
 
 /// The identity of the host that sent a request.
 pub(crate) struct OwnHost {
     pub(crate) name: String,
     /// The daemon process that sent the request, used to tell apart hosts that were cloned from one
-    /// disk. `None` for clients, for oxetcd 0.2.0, and for members, which cannot have clones.
+    /// disk. `None` if the sender is a client, runs oxetcd 0.2.0, or is a member. Members cannot
+    /// have clones.
     pub(crate) instance: Option<Instance>,
 }
 
@@ -49,7 +49,8 @@ impl Service {
         self.is_member_name(name) || self.hosts().get(name).is_some()
     }
 
-    /// Fails if a member or a standby has the name under which a host wants to enrol.
+    /// Checks that a host may enrol as `name`. Fails if a member or a standby already uses that
+    /// name.
     pub(super) async fn check_name_is_free(
         &self,
         reports: &Reports,
@@ -66,11 +67,10 @@ impl Service {
 }
 
 /// Blocks a rollout request if another daemon with the same host name, such as a clone, may hold
-/// the turn. Returns the verdict to send instead of applying the request, or `None` if the request
-/// may proceed.
+/// the turn. Returns the verdict for a blocked request, or `None` if the request may proceed.
 ///
-/// It is safe for a turn to be granted right after this check, because the request is then rejected
-/// as outdated.
+/// The other daemon may get the turn right after this check. That race is harmless, because this
+/// request is then rejected as outdated.
 pub(super) async fn fence_copies(
     store: &Store,
     reports: &Reports,
@@ -110,23 +110,26 @@ pub(super) async fn fence_copies(
 
     let uptime = host.instance.map_or(Duration::ZERO, |sender| sender.uptime);
     let required_silence = match condition {
-        // The sender has an unfinished change on disk, so it most likely is the turn's holder after
-        // a daemon restart, and not a second host with the same name. Require no extra period of
-        // silence from the old daemon.
+        // The sender has an unfinished change on disk. It is therefore most likely the host that
+        // holds the turn, with a restarted daemon, and not a second host with the same name. Wait
+        // only the minimum time before presuming that the old daemon has exited.
         Some(Condition::Unfinished) => Duration::ZERO,
         Some(Condition::Working) => uptime,
         Some(Condition::New) | None => uptime.min(HARMLESS_WAIT_MAX),
     };
 
-    // Make the sender wait while the daemon that holds the turn may be alive. If the sender is
-    // known to be a second host with the same name, make it wait in any case: the hook's command
-    // may still be running on the first host after its daemon has gone.
+    // Make the sender wait in either of two cases:
+    //
+    // - The sender is known to be a second host with the same name. The first host may still be
+    //   running the hook's command, even if its daemon has exited.
+    // - The daemon that holds the turn may still be alive.
     if is_working_copy || !reports.has_ended(name, holder, required_silence).await {
         return Ok(Some(wait_for_namesake(name, &request.step)));
     }
 
-    // If cloned machines may share this host name, the sender may not be the machine that holds the
-    // turn. Accept the request only if it continues or ends the change in progress.
+    // If cloned machines may share this host name, the sender could be a clone of the machine that
+    // holds the turn. In that case, accept only a request that continues or ends the change in
+    // progress.
     let has_copies = reports
         .had_copy(name, holder)
         .unwrap_or_else(|| reports.is_contested(name) || predates_turn(store, group, name, uptime));
@@ -163,8 +166,7 @@ fn comes_from_turn(request: &Request) -> bool {
 }
 
 /// Returns whether a daemon with this `uptime` was already running when the host `name` got its
-/// turn. Relies only on replicated state, so it still works after a restart of all members has lost
-/// the host reports.
+/// turn. Uses only replicated state, because host reports are lost if all members restart.
 fn predates_turn(store: &Store, group: &Group, name: &str, uptime: Duration) -> bool {
     let table = store.records().table();
     let Some(participant) = table.and_then(|table| table.state().participant(name, group)) else {

@@ -62,8 +62,9 @@ pub(super) fn observe_fleet(store: &Store, reports: &Reports) -> ObservedFleet {
 
 /// Collects the state hooks from all host reports.
 ///
-/// Marks a hook as untrusted if the sender of its report is not authenticated. Clients that wait
-/// for a change see the failure of an untrusted hook, but that failure never triggers an undo.
+/// Marks a hook as untrusted if the sender of its report is not authenticated, or may not read the
+/// hook's keys. An untrusted hook's failure is shown to clients that wait for a change, but never
+/// triggers an automatic undo.
 pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
     let mut observed = HookReports {
         is_incomplete: reports.may_lack_hosts(store),
@@ -107,7 +108,8 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
                 });
 
         let host = ReportedHooks {
-            // Do not mark the host as silent if this member was down recently and may have missed its heartbeats.
+            // Do not conclude that the host has stopped reporting if this member was itself down
+            // recently. It may simply have missed the host's heartbeats.
             is_silent: heard.is_silent() && reports.can_judge_silence(),
             hooks: hooks.collect(),
             source,
@@ -170,7 +172,8 @@ fn list_stopped_hooks(hooks: &[Item]) -> Vec<String> {
         .collect()
 }
 
-/// Returns the reported services whose keys the sender may write, with one entry per key.
+/// Returns the services in a host's report, with one entry per key. Ignores a service unless
+/// `sender` has permission to write its key.
 fn observe_services(store: &Store, sender: &Principal, items: &[Item]) -> Vec<ObservedService> {
     let may_write = |item: &&Item| {
         let permits = |api| may_use_key(store, sender, Permission::Write, api, item.key_or_name());
@@ -184,13 +187,14 @@ fn observe_services(store: &Store, sender: &Principal, items: &[Item]) -> Vec<Ob
     select_announcers(items.iter().filter(may_write))
 }
 
-/// Selects one announcer per key, preferring a running one and then the healthiest. A key has two
-/// announcers while one replaces the other.
+/// Selects one announcer per key. Prefers a running announcer, and among those the healthiest. A
+/// key can have two announcers while a new process is replacing the old one.
 fn select_announcers<'a>(items: impl Iterator<Item = &'a Item>) -> Vec<ObservedService> {
     let mut items = Vec::from_iter(items);
     items.sort_by_key(|item| rank(item));
 
-    // Use a stable sort, so that the best announcer of each key stays first and survives the deduplication.
+    // Use a stable sort, so that the announcers of each key stay ordered by `rank`. The
+    // deduplication then keeps the first-ranked announcer.
     let mut services = Vec::from_iter(items.into_iter().filter_map(to_service));
     services.sort_by(|left, right| left.key.cmp(&right.key));
     services.dedup_by(|later, first| later.key == first.key);

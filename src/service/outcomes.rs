@@ -122,8 +122,8 @@ impl Survey<'_> {
             };
             hide_redundant_loads(&mut progress.hooks);
 
-            // Count the keys of hooks that this change has removed as still watched. Without this,
-            // the change would be reported as writing keys that no hook watches.
+            // If this change has removed a hook, still count that hook's key as watched. Without
+            // this, the change would be reported as writing keys that no hook watches.
             let removed = progress.hooks.iter().filter(|hook| {
                 self.fleet
                     .find(&hook.group, &hook.host)
@@ -230,8 +230,9 @@ impl Survey<'_> {
         scopes
     }
 
-    /// Lists the selected hooks that report no progress. These are hooks without `rollout` on hosts
-    /// older than 0.4.0. Event hooks are included, because those hosts do not report a hook's kind.
+    /// Lists the selected hooks whose progress cannot be checked: hooks without `rollout`, on hosts
+    /// that run a release older than 0.4.0. The list includes event hooks, because those hosts do
+    /// not report whether a hook is an event hook or a state hook.
     fn list_unchecked(&self, is_selected: impl Fn(&KeyScope) -> bool) -> Vec<HookResult> {
         let mut unchecked = Vec::new();
 
@@ -319,8 +320,9 @@ fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
     results.into_values().collect()
 }
 
-/// Removes a successful `hooks-from` result if the hook that it loaded has its own result on the
-/// same host, so that the hook is not listed twice.
+/// Avoids listing a hook twice. A hook that is defined in a key has one result for loading its
+/// definition (`hooks-from`), and one for running it. If a host has both, removes the first,
+/// provided that the load succeeded.
 fn hide_redundant_loads(results: &mut Vec<HookResult>) {
     let hooks: BTreeSet<(String, String)> = results
         .iter()

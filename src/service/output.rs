@@ -152,10 +152,12 @@ async fn add_output(
     }
 }
 
-/// Returns the step's output followed by the journal excerpt, or `None` if both are empty.
+/// Returns the output of a hook's failed step, followed by the lines from the systemd journal.
+/// Returns `None` if both are empty.
 fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
-    // The journal is meant for root, but with access control off anyone counts as root. In that
-    // case, hide the journal unless the hook sets `show-output: readers`.
+    // Only root should see the systemd journal, but with access control off every caller counts as
+    // root. So hide the journal if access control is off, unless the hook sets `show-output:
+    // readers`.
     let shows_journal = store.access().enabled || output.is_for_readers;
     let journal = if shows_journal || output.journal.is_empty() {
         &output.journal
@@ -188,8 +190,8 @@ fn find_reported(
     let mut output = hook.failure.as_ref()?.output.clone();
 
     // If the rollout request that caused the halt was not authenticated, show the output only to
-    // root. Access for other users depends on the keys listed in that request, and a local user
-    // could have forged it with fewer keys than the hook watches.
+    // root. Other users need read access to all keys that the request lists, so a local user could
+    // gain access by forging a request that lists fewer keys.
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

@@ -86,17 +86,19 @@ impl Passwords {
             hash.map(|hash| hash.to_string())
         };
 
-        // Report a hashing error as `Busy` too. It needs no error of its own, because only a
-        // password above 4 GiB can cause it with the default parameters.
+        // Map a hashing error to `Busy` too, because it is too rare to need its own error type.
+        // With Argon2's default parameters, hashing fails only for a password above 4 GiB.
         self.run_limited(None, hash).await?.map_err(|_| Busy)
     }
 
-    /// Returns whether `password` is correct for the user `name`, or false if `user` is `None`. `address` is the client's
-    /// IP address, for the per-address concurrency limit.
+    /// Returns whether `password` is correct for the user `name`. Returns false for an unknown
+    /// user, for whom `user` is `None`.
+    ///
+    /// `address` is the client's IP address, used to limit concurrent verifications per address.
     ///
     /// # Errors
     ///
-    /// [`Busy`]: no hashing permit became available in time.
+    /// [`Busy`]: the request timed out while waiting for other passwords to be hashed.
     pub(crate) async fn verify(
         &self,
         name: &str,
@@ -220,7 +222,8 @@ impl Passwords {
         let permit = tokio::time::timeout(WAIT_MAX, permit).await;
         let permit = permit.map_err(|_| Busy)?.map_err(|_| Busy)?;
 
-        // Move the permit to the thread, because the request may be dropped before the work is done.
+        // Hold the permit on the blocking thread, so that the work still counts against the limits
+        // if the request is cancelled.
         let work = move || {
             let _permit = permit;
             work()

@@ -1,4 +1,5 @@
-//! Lists and removes the holders of the reboot lock, across all locksmith groups.
+//! Lists and removes the holders of reboot locks. There can be several locks, because locksmith
+//! (CoreOS's reboot manager) keeps one for each group of hosts.
 
 use super::record_error::RecordError;
 use super::{Scope, Service, ServiceError};
@@ -102,7 +103,8 @@ impl Lock {
         })
     }
 
-    /// Returns a compare-and-swap transaction that removes the first selected holder, if there is one.
+    /// Builds a compare-and-swap transaction that releases the reboot lock for the first holder
+    /// that matches `is_selected`. Returns `None` if no holder matches.
     fn into_release(mut self, is_selected: impl Fn(&RebootHolder) -> bool) -> Option<Command> {
         let holder = self.holders.into_iter().find(is_selected)?;
         self.semaphore.remove(&holder.machine_id);

@@ -73,7 +73,8 @@ impl Service {
         })
     }
 
-    /// Returns a host's drains, using a linearizable read. Only root sees their reasons.
+    /// Returns a host's drains, using a linearizable read. With access control, only root sees
+    /// their reasons.
     pub(crate) async fn read_drains(
         &self,
         caller: &Principal,
@@ -100,9 +101,11 @@ impl Service {
         Ok(self.applied().store.check_records()?)
     }
 
-    /// Waits until any drain changes after revision `after`, and returns the rollout and drain
-    /// records of `host`. Waits for at most `limit`. Returns early if this member has no leader,
-    /// because it could then miss a change.
+    /// Waits until any host's drain changes, and returns the rollout and drain records of `host`.
+    /// `after` is the last revision of those records that the caller has seen.
+    ///
+    /// Waits for at most `limit`. Returns early if this member has no leader, because the member
+    /// could then miss a change.
     pub(crate) async fn wait_for_drains(
         &self,
         host: &str,
@@ -120,9 +123,9 @@ impl Service {
 
         if !has_ended() {
             let _ = tokio::time::timeout(limit, async {
-                // Let only the oldest waiting request poll, while the others wait for this lock.
-                // Any change that ends their wait also ends the oldest request's wait, so they get
-                // the lock as soon as they need it.
+                // Take a lock, so that only the oldest waiting request polls. This does not delay
+                // the other requests: any change that they wait for also makes the oldest request
+                // return and release the lock.
                 let _poller = self.drain_poller.lock().await;
                 let mut records = self.handle.watch_records();
                 while !has_ended() {
@@ -185,9 +188,9 @@ impl Service {
                 };
                 for key in keys.iter().filter(|key| !is_fully_readable(key)) {
                     check_gap(&store, group.api, key, gap)?;
-                    // A hook with several keys still reports only one kind of missing permission
-                    // (`gap`), which may not be the kind that affects this key. Check both kinds:
-                    // for the key itself, and for its subtree.
+                    // If the hook has several keys, check both this key and its subtree. The hook
+                    // reports only one kind of missing permission (`gap`) for all its keys, and
+                    // this key may be affected by another kind.
                     if keys.len() > 1 {
                         check_gap(&store, group.api, key, Gap::Key)?;
                         check_gap(&store, group.api, key, Gap::Below)?;
@@ -257,9 +260,9 @@ impl Service {
             .to_queue(&|below| store.list_announced(below))
             .news(host, group);
 
-        // Report the queue position that matches `response.verdict`, even if the queue has moved
-        // since. The host then watches from that outdated position, and is told of the move at
-        // once.
+        // Report the queue position from when `response.verdict` was decided, even if the queue has
+        // moved since. The host long-polls for a change from the reported position, so it learns of
+        // such a move at once.
         if let Verdict::Wait(obstacle) = &response.verdict
             && !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
         {

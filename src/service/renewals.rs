@@ -82,7 +82,7 @@ fn may_refresh(store: &Store, caller: &Principal, renewal: &Renewal) -> bool {
     })
 }
 
-/// Returns the index of a key after its renewal; none if it was not renewed.
+/// Returns a key's index after its TTL was renewed, or `None` if the renewal failed.
 fn to_new_index(renewal: &Renewal, result: &Event) -> Option<u64> {
     if result.action != Action::CompareAndSwap {
         return None;

@@ -22,9 +22,11 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const UNLOCKED_WAIT_MAX: Duration = Duration::from_secs(15);
 
 impl Service {
-    /// Records the services of drained hosts, and marks the hosts as back in service when they
-    /// return. Acts only while this member is the leader. Returns once the cluster reaches version
-    /// 6.
+    /// Records the services of drained hosts, and detects when those hosts are back in service.
+    /// Acts only while this member is the leader.
+    ///
+    /// Runs until the cluster reaches version 6, at which the rollout coordinator takes over this
+    /// work.
     pub(crate) async fn follow_returns(self: Arc<Self>, reports: Arc<Reports>) {
         let mut unlocked = BTreeMap::new();
         while !self.applied().store.has_coordinator() {

@@ -39,8 +39,10 @@ pub(super) fn may_read(store: &Store, caller: &Principal, path: &Path, scope: Sc
             || scope == Scope::Directory && may_use_directory(store, subject, Need::Read, path))
 }
 
-/// Authorizes a write, and returns `None` if it is denied. Otherwise returns the check to repeat
-/// when the write is applied, and which parts of the result to hide from the caller.
+/// Authorizes a write, and returns `None` if it is denied. For an allowed write, returns:
+///
+/// - The conditions that must still hold when the write is applied.
+/// - The parts of the result to hide from the caller.
 pub(super) fn authorize_write(
     store: &Store,
     caller: &Principal,
@@ -81,9 +83,9 @@ pub(super) fn authorize_write(
         return None;
     };
 
-    // Redact the result unless the caller may read the key itself. Permission for the keys below it
-    // is not enough, because a directory may have been replaced by a value when the command is
-    // applied.
+    // Redact the result unless the caller may read the key itself. Read permission for the key's
+    // descendants is not enough. Even if the key is a directory now, it may hold a value by the
+    // time the command is applied.
     let redaction = if rules.allows(caller, Need::Read, path.text()) {
         Redaction::None
     } else if matches!(command, Command::Refresh { .. }) {
@@ -126,11 +128,11 @@ fn may_transact(rules: &Rules, caller: Subject<'_>, transaction: &Transaction) -
         && steps.all(|step| may(need(step), step.path()))
 }
 
-/// Returns the permission that a single-key command needs, and the kind of node that must not be at
-/// the key when the command is applied.
+/// Returns the permission that a single-key command needs, and a condition that the key must still
+/// meet when the command is applied.
 ///
-/// For example, setting a TTL with plain write permission is allowed only while the key is not a
-/// directory.
+/// For example, setting a TTL needs only write permission for the key, on the condition that the
+/// key is not a directory.
 fn needed(command: &Command, is_directory: bool) -> Option<(Need, Absent)> {
     Some(match command {
         // To set a TTL on a directory, require write access to its whole subtree, because the
@@ -206,7 +208,8 @@ impl Redaction {
                     ..*transaction
                 })))
             }
-            // Clear the cause of a failed comparison, because it reveals the current value.
+            // Clear the `cause` text of a failed comparison, because that text would reveal the
+            // key's current value.
             Err(error) if error.code == Code::TestFailed => Err(Error {
                 cause: String::new(),
                 ..error
@@ -225,8 +228,8 @@ impl Redaction {
     }
 }
 
-/// Returns whether `caller` keeps its identity and read permissions when the access rules change
-/// from `before` to `after`.
+/// Returns whether `caller`'s login stays valid, and its read permissions stay the same, when the
+/// access rules change from `before` to `after`.
 pub(super) fn reads_the_same(caller: &Principal, before: &Rules, after: &Rules) -> bool {
     before.enabled == after.enabled
         && !after.is_outdated(caller)

@@ -13,8 +13,11 @@ use crate::fleet::report::table::HeardReport;
 use crate::fleet::rollout::{Gap, Group, ListedRollout, Obstacle, Overview, Refusal, StepTrust};
 use crate::store::{Path, Store};
 
-/// Lists the rollouts that the caller may see. A rollout is visible if the caller may read one of
-/// its keys, or may read an entry of `prefixes` that overlaps its keys.
+/// Lists the rollouts that the caller may see. A rollout is visible if the caller may read either
+/// of these:
+///
+/// - One of the rollout's keys.
+/// - An entry of `prefixes` that overlaps the rollout's keys.
 pub(super) fn list_visible(
     store: &Store,
     caller: &Principal,
@@ -67,8 +70,8 @@ pub(super) fn list_visible(
     overview
 }
 
-/// Redacts the service instance keys in `texts` that the caller may not read. Only a key's last
-/// segment is hidden, because it may be a network address. Service and host names stay visible to
+/// Redacts each service instance key in `texts` if the caller may not read that key. Hides the
+/// key's last segment, which may be a network address. Service and host names stay visible to
 /// anyone who can see the rollout.
 pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&mut String>) {
     texts.retain(|text| text.contains('/'));
@@ -98,7 +101,8 @@ pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&
     }
 }
 
-/// Lists the messages in a rollout that may contain a service instance's key.
+/// Lists the rollout's messages that may mention a service instance's key, so that the key can be
+/// masked for callers who may not read it.
 fn list_reasons(rollout: &mut ListedRollout) -> Vec<&mut String> {
     let halts = rollout.halt.iter_mut().chain(&mut rollout.ended_halt);
     let mut texts = Vec::from_iter(halts.map(|halt| &mut halt.reason));
@@ -238,9 +242,11 @@ pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Prin
     }
 
     if let Some(host) = store.hosts().get(&report.name) {
-        // Reject a report marked as unauthenticated, because it was sent before the host enrolled.
-        // Accept an unmarked report (`None`): it came through a member of an older release, which
-        // authenticates enrolled hosts without recording that.
+        // With access control on, reject an unauthenticated report, because it was sent before the
+        // host enrolled.
+        //
+        // Accept a report whose `is_proven` is `None`. It was relayed by a member of an older
+        // release. That release authenticates enrolled hosts, but does not record the result.
         let is_own = is_open || heard.is_proven != Some(false);
         let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
         let identity = Arc::new(host.enrolment.identity.clone());
@@ -265,9 +271,9 @@ pub(super) fn may_read_drains(store: &Store, caller: &Principal) -> bool {
     !store.access().enabled || store.access().allows(caller, Need::ChangeCluster, "")
 }
 
-/// Fails if a missing permission may have hidden keys from a host. Without this check, the host's
-/// incomplete set of keys would look like a newer version, and would wrongly resume a halted
-/// rollout.
+/// Fails if a host's copy of the keys may be incomplete or stale, because the host lacks permission
+/// to read or watch them. Without this check, that copy would look like a newer version of the
+/// keys, and would wrongly resume a halted rollout.
 pub(super) fn check_gap(store: &Store, api: Api, key: &str, gap: Gap) -> Result<(), Refusal> {
     let keyspace = store.keyspace();
     let below = format!("{}/", key.trim_end_matches('/'));

@@ -33,11 +33,11 @@ pub(super) fn bound_source_keys(labels: &mut Vec<String>) {
 }
 
 impl Service {
-    /// Lists the keys that hooks use as templates, each with one example of a hook and host that
-    /// use it. Omits keys that the caller may not read.
+    /// Lists the keys that hooks use as templates. For each key, names one hook that uses it, and
+    /// that hook's host. Omits keys that the caller may not read.
     ///
-    /// With access control, a use counts only if an authenticated host or root reported it, because
-    /// a false claim could block `etcdctl apply`.
+    /// With access control, only reports from an authenticated host or root count. A false report
+    /// that a key is a template could make `etcdctl apply` refuse a change.
     pub(crate) fn list_template_uses(
         &self,
         caller: &Principal,
@@ -90,8 +90,11 @@ impl Service {
         uses.collect()
     }
 
-    /// Lists the hooks that render templates, as reported by trusted hosts. Omits a hook if
-    /// `caller` may read none of its keys.
+    /// Lists the hooks that render templates, according to the hosts' reports. A hook is listed
+    /// only if `caller` may read at least one of its keys.
+    ///
+    /// Ignores revoked hosts. With access control on, also ignores hosts that are neither members
+    /// nor enrolled.
     pub(crate) fn list_rendering_hooks(
         &self,
         caller: &Principal,

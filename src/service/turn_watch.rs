@@ -19,22 +19,25 @@ const EVALUATION_PAUSE: Duration = Duration::from_millis(10);
 /// Polling is needed because a service announcement can unblock a host without changing any record.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The delay before telling a blocked host that it now only waits for a host ahead of it in the
-/// queue. The host ahead normally starts its turn within this time, which blocks the queue again.
-/// Without the delay, every waiting host would be woken at each turn.
+/// The delay before a blocked host is told that its only remaining obstacle is another host ahead
+/// of it in the queue.
+///
+/// That other host normally starts its turn within this delay, so the waiting host is blocked again
+/// and needs no notification. Without the delay, every turn would wake all waiting hosts.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
-/// The interval at which a hook's long poll checks whether the hook must resend its last rollout
-/// request. It must if the leader is lost, or if the rollout records, access rules or cluster
-/// version have changed.
+/// The interval at which a member checks whether a long-polling hook must resend its last rollout
+/// request. A resend is needed after the leader is lost, and after a change of the rollout records,
+/// the access rules or the cluster version.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The time per open long poll that a hook waits before it resends its request, if only the records
-/// of other hooks have changed. It limits a member to about three such requests a second.
+/// The average interval between the rollout requests that hooks resend merely because other hooks'
+/// records have changed. Each hook waits for this time multiplied by the number of open long polls,
+/// so a member gets about three such requests a second.
 const STEP_SPACING: Duration = Duration::from_millis(300);
 
-/// The pending long polls of hooks and reboots. Each belongs to an HTTP request, so the listener's
-/// limits bound their number.
+/// The pending long polls with which hooks and reboots watch the queue for turns. The list needs no
+/// limit of its own, because each poll is an HTTP request, and the HTTP listener limits those.
 #[derive(Default)]
 pub(super) struct TurnWatchers {
     watchers: Mutex<Vec<TurnWatcher>>,
@@ -81,11 +84,11 @@ impl TurnWatchers {
 }
 
 impl TurnWatcher {
-    /// Returns whether this watcher can be reused for `watch`: its long poll has timed out, and
-    /// `watch` is the same request again.
+    /// Returns whether this watcher can be reused for `watch`. That is so if its long poll has
+    /// timed out, and `watch` repeats the same request.
     ///
-    /// A reused watcher cannot have missed an update, because each update removes all timed-out
-    /// watchers.
+    /// Reuse cannot miss a change of the queue: re-evaluating the watchers after a change also
+    /// removes those that have timed out.
     fn is_continued_by(&self, host: &str, watch: &TurnWatch) -> bool {
         self.host == host
             && self.watch.group == watch.group
@@ -126,8 +129,9 @@ impl Service {
     /// Waits until the queue status of a hook or reboot differs from `watch.known`, and returns the
     /// new status. If `limit` elapses first, returns `watch.known`.
     ///
-    /// Also returns `watch.known` early to prompt the hook to resend its last rollout request, if
-    /// the response might now differ. Idle hooks therefore need not resend it periodically.
+    /// Returns `watch.known` early if the hook's last rollout request might now get a different
+    /// response. This prompts the hook to resend the request, so an idle hook does not have to
+    /// resend it periodically.
     pub(crate) async fn wait_for_turn(
         &self,
         host: String,
@@ -146,8 +150,10 @@ impl Service {
     }
 
     /// Waits until the rollout records have changed since `revision`. Also returns if the access
-    /// rules or the cluster version change, or if the leader is lost. A change to only other hooks'
-    /// records may be reported later: see [`STEP_SPACING`].
+    /// rules or the cluster version change, or if the leader is lost.
+    ///
+    /// If this hook's own record is unchanged, a change of the records may be reported late, to
+    /// limit the load on the member. See [`STEP_SPACING`].
     async fn wait_for_step_inputs_to_change(
         &self,
         host: &str,
@@ -179,8 +185,8 @@ impl Service {
         }
     }
 
-    /// Returns whether the hook is still registered with the record that it had at `revision`.
-    /// Always returns false below cluster version 6.
+    /// Returns whether the host's record in the rollout `group` exists and has not changed since
+    /// `revision`. Always returns false below cluster version 6.
     fn is_hook_unchanged(&self, host: &str, group: Option<&Group>, revision: u64) -> bool {
         let applied = self.applied();
         let Some((table, group)) = applied.store.records().table().zip(group) else {

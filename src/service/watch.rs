@@ -1,7 +1,8 @@
-//! Authorized watches, which read the history and then follow live events without a gap.
+//! Serves v2 watches, and checks the caller's permissions for them. A watch first returns past
+//! events from the history, and then continues with live events without a gap.
 //!
-//! A watch ends when its queue overflows, the store is replaced by a snapshot, or the caller's rights change. The client
-//! then resumes at the next index, and is authorized again.
+//! A watch ends when its queue overflows, the store is replaced by a snapshot, or the caller's
+//! permissions change. The client then resumes at the next index, and is authorized again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -174,7 +175,8 @@ impl Watch {
         None
     }
 
-    /// Fetches the past events from index `since` that the caller may read, and subscribes to later events.
+    /// Fetches the past events from index `since` on, and subscribes to later events. Drops the
+    /// past events that the caller may not read.
     async fn subscribe(&mut self, since: Option<u64>) -> Result<Position, ServiceError> {
         // With access control, fetch all matching events even for a single-event watch, because the
         // caller may lack permission to read the first event.
@@ -206,8 +208,9 @@ impl Watch {
                 return false;
             }
 
-            // End the watch if the caller's permissions use `${host}` and its host name has
-            // changed. A caller can gain a host name when the cluster version is raised.
+            // End the watch if the caller's read permissions use `${host}`, and the value of
+            // `${host}` has changed. This can happen during an upgrade, because `${host}` has no
+            // value below cluster version 5.
             let host = store.subject(&self.caller).host;
             if host != self.host.as_deref() {
                 let paths = self.rules.permissions(&self.caller).read;

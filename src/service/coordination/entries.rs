@@ -1,8 +1,10 @@
-//! Converts a decision of the fleet coordinator into Raft log entries.
+//! Converts a decision of the rollout coordinator into Raft log entries.
 //!
-//! A decision is normally one entry, but is split if it rewrites the records of thousands of hosts.
-//! The records that grant a turn or halt a rollout then go into the last entry. If the leader
-//! changes between the entries, nothing has been granted.
+//! A decision normally fits into one entry. It is split into several if it rewrites the records of
+//! thousands of hosts.
+//!
+//! The records that grant a turn or halt a rollout go into the last entry. A decision that is cut
+//! short by a change of leader therefore grants no turn.
 
 use std::collections::BTreeSet;
 
@@ -29,9 +31,9 @@ pub(super) fn to_entries(
         return Vec::new();
     };
 
-    // The log entry is refused unless all of these service keys exist, so drop the keys that the
-    // store cannot find now. For example, a key with invalid UTF-8 is never found, because its
-    // listed name differs from the stored bytes.
+    // Drop the required service keys that the store cannot find now, because a missing key would
+    // make the store refuse the log entry. For example, a key with invalid UTF-8 is never found,
+    // because its name as a string differs from the stored bytes.
     let mut required_announcements = decision.required_announcements.clone();
     required_announcements.retain(|key| store.is_announced(key));
 
@@ -69,8 +71,8 @@ fn split(
         .documents
         .sort_by_key(|(name, _)| decisive.contains(name));
 
-    // Fill the parts from back to front, so that the `decisive` records share the final part and
-    // are committed together.
+    // The records that must take effect together (`decisive`) are now at the end. Fill the parts
+    // from back to front, so that those records share the final part.
     let mut parts = Vec::new();
     let mut bytes = 0;
     for position in (0..update.documents.len()).rev() {
@@ -93,9 +95,12 @@ fn split(
         .collect()
 }
 
-/// Lists the records to put last if an update is split over several log entries, so that they take
-/// effect together. These are the fleet-wide record, the records of all key changes and rollouts,
-/// and the records of `host`.
+/// Lists the records that must take effect together. If an update is split over several log
+/// entries, these records are committed last:
+///
+/// - The fleet-wide record.
+/// - The records of all key changes and rollouts.
+/// - The records of `host`.
 fn list_decisive_records(state: &FleetState, host: Option<&String>) -> BTreeSet<String> {
     let mut names = vec![RecordName::Fleet];
     names.extend(host.cloned().map(RecordName::Host));

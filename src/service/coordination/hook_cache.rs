@@ -10,7 +10,7 @@ use crate::membership::reports::Reports;
 use crate::service::observations::observe_hooks;
 use crate::store::Store;
 
-/// The last result of [`observe_hooks`].
+/// A cache of the state hooks that the hosts report, as computed by [`observe_hooks`].
 #[derive(Default)]
 pub(super) struct HookCache {
     hooks: HookReports,
@@ -27,8 +27,8 @@ impl HookCache {
         state: &FleetState,
         reports: &Reports,
     ) -> &HookReports {
-        // Bypass the cache while a key change is rolling out. Deciding the change's outcome needs
-        // current permissions, but only a changed host report invalidates the cache.
+        // Bypass the cache while a key change is rolling out. The change's outcome depends on the
+        // hosts' current permissions, and the cache is not invalidated when permissions change.
         let has_open_change = store.last_key_change_id() > state.last_change
             || state.list_changes_in_progress().next().is_some();
         let is_steady =

@@ -28,8 +28,8 @@ use crate::store::codec::{encode_authored, encode_decision};
 use crate::store::{FleetDecision, Store};
 use crate::util::tick::next_tick;
 
-/// The coordinator's tick interval while a decision is pending. It is short, because a new host
-/// report may settle the decision.
+/// The interval at which the coordinator runs while it is waiting for hosts, for example during a
+/// rollout. It is short, so that the coordinator reacts quickly to their status reports.
 const BUSY_TICK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The interval at which the coordinator runs while no decision is pending.
@@ -41,8 +41,9 @@ const TICK_PAUSE: Duration = Duration::from_millis(25);
 /// The timeout for collecting host reports from the other members.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The timeout for collecting reports while a member is unreachable. It is shorter than
-/// `GATHER_TIMEOUT`, because every collection then waits for the full timeout.
+/// The timeout for collecting host reports while a member is unreachable. That member never
+/// responds, so every collection lasts the full timeout. It is therefore shorter than
+/// `GATHER_TIMEOUT`.
 const DEGRADED_GATHER_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How long a request may queue behind other decisions. It is then refused, and its sender retries.
@@ -62,7 +63,8 @@ pub(super) struct LeaderCoordinator {
     /// The cached result of [`Coordinator::is_busy`] after the last decision. While it is true, the
     /// leader ticks more often, to react quickly to host reports.
     is_busy: AtomicBool,
-    /// Whether a member was unreachable when reports were last collected.
+    /// Whether any member was unreachable when the leader last asked the members for their host
+    /// reports.
     lacks_member: AtomicBool,
 }
 
@@ -154,8 +156,8 @@ impl LeaderCoordinator {
         }
 
         // Perform a linearizable read, so that all entries from earlier leaders are applied. The
-        // read also confirms the quorum, which keeps a partitioned leader from acting on its
-        // timeouts.
+        // read also fails if this leader has lost its quorum. That stops a partitioned leader from
+        // making decisions when its timers expire.
         self.handle.barrier().await.map_err(|_| NOT_LEADER)?;
         let locking = timeout(QUEUE_TIMEOUT, self.current.clone().lock_owned());
         let mut current = locking.await.map_err(|_| Refusal::Busy)?;
@@ -163,7 +165,8 @@ impl LeaderCoordinator {
             return Err(NOT_LEADER);
         }
 
-        // Check under the lock, so that a report cannot overtake an earlier request of the same hook.
+        // Reply at once if a hook only repeats its last report. Hold the lock for this check, so
+        // that the report is not handled ahead of an earlier request from the same hook.
         if let Some(request) = &request
             && let Some(reply) = self.confirm_repetition(request)
         {
@@ -192,7 +195,9 @@ impl LeaderCoordinator {
         deciding.await.map_err(|_| Refusal::LeadershipLost)?
     }
 
-    /// Replies to a hook that only repeats its last report, without the cost of a full decision.
+    /// Replies to a hook that merely reports again that it is up to date. This shortcut avoids the
+    /// normal handling of a request, which examines every host. Returns `None` if the shortcut does
+    /// not apply.
     fn confirm_repetition(&self, request: &FleetRequest) -> Option<FleetReply> {
         let store = self.handle.applied().store.clone();
         let table = store.records().table()?;

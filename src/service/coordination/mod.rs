@@ -25,7 +25,8 @@ use crate::membership::coordinator_access::FleetReply;
 /// keeps the host from retrying in a busy loop.
 const NEW_LEADER_PAUSE: Duration = Duration::from_millis(500);
 
-/// This member's coordinator, and the client that forwards requests to the leader's coordinator.
+/// Access to the coordinator, which schedules rollouts, drains and reboots. Holds this member's own
+/// coordinator, and a client that forwards requests to the leader's.
 pub(super) struct Coordination {
     local: Arc<LeaderCoordinator>,
     administration: Administration,
@@ -38,7 +39,8 @@ pub(super) struct Committed {
 }
 
 impl Service {
-    /// Sets up the coordinator, so that this member can forward requests to the leader, or decide them when it is the leader.
+    /// Sets up this member's handling of rollout, drain and reboot requests. The leader decides
+    /// these requests, and other members forward them to the leader.
     pub(crate) fn connect_coordinator(&self, administration: &Administration) {
         self.coordination.get_or_init(|| {
             let local = LeaderCoordinator::new(self.handle.clone(), administration.reports.clone());
@@ -85,9 +87,9 @@ impl Service {
             self.barrier().await?;
         }
 
-        // If the request is blocked because a new leader is still collecting host reports, delay
-        // the response. The host cannot watch for the end of that phase, which is not replicated,
-        // and would retry in a busy loop.
+        // Delay the response if the request is blocked because a new leader is still collecting
+        // host reports. Without the delay, the host would retry in a busy loop. It cannot watch for
+        // the leader to finish, because the leader's progress is not replicated.
         let blocker = committed.response.blocker.as_ref();
         if blocker.is_some_and(|blocker| blocker.kind == ListedBlocker::NEW_LEADER) {
             sleep(NEW_LEADER_PAUSE).await;

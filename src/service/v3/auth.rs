@@ -25,7 +25,8 @@ pub(crate) enum Restriction {
 }
 
 impl Restriction {
-    /// Fails unless `caller` meets this restriction and the cluster serves the v3 API.
+    /// Checks that `caller` meets this restriction. Also fails if the cluster does not serve the v3
+    /// API.
     pub(crate) fn check(self, store: &Store, caller: &Principal) -> Result<(), Error> {
         let caller = if matches!(self, Self::Anyone) {
             &Principal::Root
@@ -157,7 +158,6 @@ impl Service {
         self.change(Change::RemoveUser(name)).await
     }
 
-    /// Grants an existing role to a user.
     pub(crate) async fn grant_role(
         &self,
         name: String,
@@ -212,8 +212,8 @@ impl Service {
 
     /// Returns whether the role `guest` exists only for the v2 API, without any v3 permissions.
     ///
-    /// oxetcd creates that role automatically, but etcd 3 does not. A v3 request to create it must
-    /// therefore still succeed.
+    /// If so, a v3 request to create `guest` must succeed although the role exists. oxetcd creates
+    /// the role automatically, which clients written for etcd 3 do not expect.
     fn has_implicit_guest(&self) -> bool {
         let applied = self.applied();
         let rules = applied.store.access();
@@ -232,7 +232,8 @@ impl Service {
         roles.into_iter().collect()
     }
 
-    /// Returns whether the role `root` is stored like any other role. Below cluster version 4 it is implicit and always listed.
+    /// Returns whether the role `root` is stored like any other role. Below cluster version 4, the
+    /// role exists implicitly, and always appears in the list of roles.
     fn records_root_role(&self) -> bool {
         self.applied().store.version() >= ClusterVersion::V4
     }
@@ -274,9 +275,9 @@ impl Service {
 
         if permission.is_some() {
             let store = &self.applied().store;
-            // Validate `${host}` only in a range that the role does not have yet. An operator
-            // reduces a permission by granting the same range again, and that must never be
-            // refused.
+            // Check the range's use of the `${host}` placeholder, unless the role already has this
+            // range. Granting an existing range again is how an operator reduces a permission, so
+            // that must never be refused.
             let is_new = store.grants().of_role(&role).all(|(old, _)| *old != range);
             if is_new && store.hosts().is_managed {
                 (store.check_range(&range)).map_err(|why| AdminError::Refused(why.to_string()))?;

@@ -1,7 +1,8 @@
-//! Queues one lock or election call, and waits until it reaches the head of the queue.
+//! Adds one v3 lock or election request to its queue, and waits until the request is first.
 //!
-//! Calls with the same lease share a key, and each call writes that key. The `withdrawal` module
-//! explains how these writes allow an abandoned call to be removed safely.
+//! Requests with the same lease share one key in the queue. Each request still writes that key, so
+//! that an abandoned request can later be removed without affecting the others. The `withdrawal`
+//! module explains how.
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -47,9 +48,9 @@ impl Claim {
             };
 
             self.writes.done.clear();
-            // Loop to rejoin the queue if this request's key was mistaken for abandoned and
-            // removed. That happens if the request is too slow to claim the key once it is first in
-            // the queue.
+            // Return, unless this request's key was removed as abandoned. That happens if the key
+            // reaches the head of the queue, and the request is too slow to take the lock or
+            // leadership. In that case, loop to join the queue again.
             if first.is_some() || !self.queue.was_unclaimed(&key) {
                 return Ok(first);
             }
@@ -69,7 +70,8 @@ impl Claim {
         })
     }
 
-    /// Returns `write`, followed by reads of this claim's key and of the head of the queue.
+    /// Returns three transaction operations: `write`, a read of this request's own key, and a read
+    /// of the first key in the queue.
     fn with_reads(&self, write: Op) -> Vec<Op> {
         let read_own_key = Op::Range(first_of(KeyRange::single(self.put.key.clone())));
         let read_head = Op::Range(first_of(self.queue.range.clone()));
@@ -109,9 +111,9 @@ impl Claim {
             } else if position.own.version == 1 {
                 return Ok(Some((position.own, position.header)));
             } else {
-                // Write the key again to show that it is still in use, because a request with the
-                // same lease may share the key and may have abandoned it. Keep the value, which
-                // `Proclaim` may have updated.
+                // Write the key again to mark it as still in use. Requests with the same lease
+                // share one key, and one of the others may have been cancelled. Keep the value,
+                // because a `Proclaim` call may have updated it.
                 last = self.rewrite(caller, &key, self.to_touch()).await?;
             }
         }
@@ -132,10 +134,11 @@ impl Claim {
         self.write(caller, again).await
     }
 
-    /// Commits a transaction built with [`Claim::with_reads`].
+    /// Commits a transaction that writes this request's key in the queue. `op` must be built with
+    /// [`Claim::with_reads`].
     ///
-    /// The write is tracked in `self.writes`, because it may be applied even after the request is
-    /// cancelled or times out. The write must then be withdrawn.
+    /// The write may still be applied after the request is cancelled or times out. It is therefore
+    /// tracked in `self.writes`, so that the request can be removed from the queue afterwards.
     async fn write(&mut self, caller: &Principal, op: Op) -> Result<Option<Written>, V3Error> {
         op.validate(self.queue.service.limits.txn_ops)?;
         let operation = Operation::Kv(op);

@@ -19,7 +19,8 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Returns the client URLs of member `id` to show to a v3 client, or an empty list if that member
 /// has not joined.
 ///
-/// `local` is `None` for a remote client. For a client on this host, it is this member's id.
+/// `local` is the serving member's own id if the client runs on the same host, and `None` for a
+/// remote client. It determines whether a loopback v3 URL may be returned.
 pub(crate) fn list_client_urls(
     store: &Store,
     id: MemberId,
@@ -33,8 +34,8 @@ pub(crate) fn list_client_urls(
 
 fn choose_client_url<'a>(store: &'a Store, member: &'a Member, local: Option<MemberId>) -> &'a str {
     let is_loopback = |url: &str| Address::parse(url).is_ok_and(|address| address.is_loopback());
-    // Offer a loopback v3 URL only if the client runs on the same host as `member`. A local client
-    // does so if `member` is this member, or is a peer that this member reaches over loopback.
+    // Offer a loopback v3 URL only if the client and `member` are both on this host. `member` is on
+    // this host if it is the local member, or if its peer URL is a loopback address.
     let is_on_its_host = local.is_some_and(|id| id == member.id || is_loopback(&member.peer_url));
 
     let v3 = store.v3_url(member.id);

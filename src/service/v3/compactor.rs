@@ -1,5 +1,6 @@
-//! Implements etcd's `auto-compaction-*` options. The leader proposes ordinary compactions, so all members compact alike
-//! even if their settings differ.
+//! Implements etcd's `auto-compaction-*` options. Only the leader schedules compactions, and it
+//! proposes them through Raft. All members therefore compact at the same revisions, even if their
+//! settings differ.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,7 +20,8 @@ use crate::store::mvcc::Revision;
 /// revision ten times per interval, to learn which revisions are old enough to compact.
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
 
-/// The minimum interval between samples of the current revision.
+/// The minimum interval at which the compactor records the current revision, to learn later which
+/// revisions are old enough to compact.
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The interval between compactions when the retention is set as a number of revisions. It is the

@@ -20,8 +20,9 @@ const DEFAULT_TTL: i64 = 60;
 
 impl Service {
     /// Adds a key to the queue of the lock or election `name`, and waits until the key is first.
-    /// Returns `None` if the key is deleted before then, for example because its lease expires. If
-    /// this call fails or is cancelled, its [`Claim`] is withdrawn.
+    /// Returns `None` if the key is deleted before then, for example because its lease expires.
+    ///
+    /// If this call fails or is cancelled, it gives up its place in the queue.
     pub(crate) async fn acquire(
         self: &Arc<Self>,
         caller: &Principal,
@@ -101,8 +102,7 @@ pub(crate) struct Observer {
     service: Arc<Service>,
     caller: Principal,
     name: Bytes,
-    /// The watch on the key that currently wins the election, or `None` if that key must be looked
-    /// up first.
+    /// The watch on the election leader's key, or `None` if the leader must be looked up first.
     watches: Option<Watches>,
     /// Values received from the watch but not yet returned.
     pending: VecDeque<First>,
@@ -135,9 +135,9 @@ impl Observer {
                 return Ok((leader, header));
             };
 
-            // Keep the watch for the next call only while the leader's key exists. If the key was
+            // Keep the watch only while the key of the election's leader exists. If the key was
             // deleted or the watch has ended, leave `self.watches` empty, so that the loop looks up
-            // the leader again.
+            // the new leader.
             if let (WatchResponse::Events(_, events), header) = watches.next().await? {
                 let values = events.iter().take_while(|event| !event.kv.is_tombstone());
                 (self.pending).extend(values.map(|event| as_written(&event.kv, header)));

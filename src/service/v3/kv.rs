@@ -46,7 +46,8 @@ impl Service {
         }
     }
 
-    /// Compacts at `revision`. With `physical`, it also waits until this member has freed the old versions.
+    /// Compacts the v3 history up to `revision`. If `physical` is set, also waits until this member
+    /// has freed the old key versions.
     pub(crate) async fn compact(
         &self,
         caller: &Principal,

@@ -61,9 +61,9 @@ impl Service {
             };
             match self.renew_together(&renewals).await {
                 Ok(renewed) => return (renewed, Ok(())),
-                // The store has refused the batch, so renew the leases one by one. That works below
-                // cluster version 4 too, and renews the leases up to the first one that the caller
-                // may not renew.
+                // The store refuses a batch below cluster version 4, or if the caller lacks
+                // permission for any of the leases. Fall back to renewing the leases individually,
+                // stopping at the first error.
                 Err(V3Error::Store(_)) => {}
                 Err(error) => return (Renewed::new(), Err(error)),
             }
@@ -129,7 +129,8 @@ impl Service {
         })
     }
 
-    /// Returns the ids of all leases, sorted by expiry. The caller must be allowed to read the keys attached to them.
+    /// Returns the ids of all leases, sorted by expiry. Fails unless `caller` may read all keys
+    /// that are attached to the leases.
     pub(crate) async fn leases(
         &self,
         caller: &Principal,

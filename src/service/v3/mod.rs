@@ -138,10 +138,9 @@ impl Service {
             .write_v3(mvcc::encode_for(caller, operation), None))
         .await?;
 
-        // A denial may only mean that the write had no author attached. The store requires one for
-        // keys that the history tracks, and tracking may have begun since the check above. If the
-        // author was missing, return `NeedsAuthor`, so that the transport repeats the call with the
-        // author.
+        // The store also denies a write to a history-tracked key if the write names no author.
+        // Tracking may have begun since the check above. So if a denied write had no author, return
+        // `NeedsAuthor`, which makes the request handler retry with one.
         require_author(matches!(
             (&result, operation),
             (Err(Error::PermissionDenied), Operation::Kv(_))

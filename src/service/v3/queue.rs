@@ -97,8 +97,8 @@ impl Queue {
         }))
     }
 
-    /// Waits until the caller's key in the lock or election queue, or the key just ahead of it, may
-    /// have changed. If `no_put` is set, waits only for a deletion.
+    /// Waits for a change to the caller's key in the lock or election queue, or to the key just
+    /// ahead of it. If `no_put` is set, only a deletion counts. Spurious wakeups are possible.
     pub(super) async fn wait_for_change(
         &self,
         caller: &Principal,

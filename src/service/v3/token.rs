@@ -13,7 +13,7 @@ use ring::hmac;
 
 use crate::access::{NO_PASSWORD, Principal, Rules, User};
 
-/// The lifetime of a token, in seconds.
+/// The default lifetime of a login token, in seconds.
 const LIFETIME: u64 = 3600;
 
 /// The idle timeout of an expired token, in seconds. A member keeps accepting an expired token
@@ -27,8 +27,8 @@ const IN_USE_MAX: usize = 65_536;
 
 /// The issuer and verifier of v3 login tokens.
 pub(crate) struct Tokens {
-    /// The token lifetime, in seconds: the configured token TTL, or [`LIFETIME`] by default. A
-    /// configured TTL also replaces [`IDLE_MAX`] in `idle_max`.
+    /// The token lifetime, in seconds. Defaults to [`LIFETIME`]. A configured token TTL sets both
+    /// this field and `idle_max`.
     lifetime: u64,
     idle_max: u64,
     in_use: Mutex<InUse>,
@@ -39,15 +39,15 @@ pub(crate) struct Tokens {
 pub(crate) enum TokenUse {
     /// A lease renewal, which is accepted even with an expired token.
     ///
-    /// Clients do not log in again for renewals, because older etcd releases check no token there.
-    /// For example, Patroni older than 4.1 would demote its primary if a renewal were refused after
-    /// it had reconnected to another member.
+    /// Older etcd releases check no token on renewals, so clients do not log in again if one is
+    /// refused. For example, Patroni older than 4.1 would demote its primary, if it reconnected to
+    /// another member and that member refused its token.
     Renewal,
     Other,
 }
 
-/// The last-use times of login tokens that are near or past their expiry. They keep a token valid
-/// while it is still in use.
+/// A record of recently used login tokens that are near or past their expiry. It keeps a token from
+/// expiring while a client is still using it.
 #[derive(Default)]
 struct InUse {
     /// The Unix time of each token's last use, keyed by its signature.

@@ -41,9 +41,10 @@ pub(crate) enum WatchResponse {
     /// events.
     Events(WatchId, Vec<WatchEvent>),
     /// A progress notification: the watch has delivered all events up to the revision in the
-    /// response header. `None` means every watch of the stream.
+    /// response header. Without a watch ID, the notification applies to every watch of the stream.
     Progress(Option<WatchId>),
-    /// The watch has ended, because the compaction at this revision removed its next events.
+    /// The watch has ended, because a compaction removed events that the watch had yet to deliver.
+    /// Holds the watch's ID and the compaction revision.
     Compacted(WatchId, Revision),
     /// The watch has ended, because the caller may no longer read its range.
     Denied(WatchId, Error),
@@ -164,7 +165,8 @@ impl Watches {
         Poll::Ready(Ok((response, Header { revision, ..header })))
     }
 
-    /// Cancels the watches that the caller may no longer read, if the access rules have changed.
+    /// Rechecks the caller's permissions if the access rules have changed. Cancels each watch whose
+    /// keys the caller may no longer read.
     fn reauthorize(&mut self, store: &Store, header: Header) -> Result<(), V3Error> {
         if self.rules == Some(store.access_hash()) {
             return Ok(());

@@ -5,16 +5,19 @@
 //! makes several such calls, which can reach different members in any order. Each call writes the
 //! key, so each version of the key belongs to one call.
 //!
-//! The key is removed only when no call can be holding the lock or waiting for it. There are two
-//! such cases:
+//! The key may be removed only if no call holds the lock or waits for it. That is certain in two
+//! cases:
 //!
-//! - **Every call that wrote the key was abandoned.** To make this detectable, an abandoned call
-//!   records its key versions in [`WITHDRAWN`]. If it was the only writer, it just removes the key.
-//!   A call that got the lock is never withdrawn.
-//! - **The key reaches the head of the queue, and no call claims it.** This happens if a member
-//!   dies during a call. A waiting call claims a shared key by writing it again. Older members and
-//!   client libraries take the lock without that write. To rule them out, every version of the key
-//!   must be recorded as withdrawn or waiting.
+//! - **Every call that wrote the key was abandoned.** An abandoned call marks its key versions as
+//!   withdrawn, in the directory [`WITHDRAWN`]. If the call was the only writer, it just removes
+//!   the key. A call that got the lock is never withdrawn.
+//! - **The key reaches the head of the queue, and no call claims it.** A waiting call claims a
+//!   shared key by writing the key again. The key stays unclaimed if the member that serves the
+//!   call has died.
+//!
+//! The second case applies only if every version of the key is marked as withdrawn or waiting. An
+//! unmarked version may come from an older member or a client library, and both take the lock
+//! without claiming the key.
 //!
 //! Each removal is conditional on the key's last write revision, so it fails if another call has
 //! written the key in the meantime.
@@ -36,13 +39,14 @@ use crate::store::mvcc::{KeyValue, OpResult, Operand};
 use crate::store::reserved::WITHDRAWN;
 use crate::store::{Command, Content, Path, encoding};
 
-/// The time within which a waiting call must claim a shared lock or election key, by rewriting it,
-/// once the key is first in its queue. An unclaimed key is removed as abandoned.
+/// The time that a waiting lock or election request gets to claim a key that several requests
+/// share. It counts from when the key reaches the head of the queue. A request claims the key by
+/// rewriting it. An unclaimed key is removed as abandoned.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
 
-/// The TTL of a [`Record`], which marks a lock or election call as withdrawn or waiting. Abandoned
-/// keys are recognized by these markers. Once the markers expire, an abandoned key stays until its
-/// lease ends.
+/// The TTL of a [`Record`], which marks a lock or election request as withdrawn or waiting. Once
+/// its records have expired, a shared key can no longer be recognized as abandoned, and stays until
+/// its lease ends.
 const RECORD_TTL: Duration = Duration::from_secs(600);
 
 /// The time that a lock or election call waits in the queue before it writes a [`Record::Waiting`]
@@ -59,16 +63,17 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 enum Record {
     /// The call that wrote this version of the key was abandoned.
     Withdrawn(i64),
-    /// The call that wrote this version of the key is still waiting. If the key is shared, the call
-    /// will claim it with another write once it reaches the head of the queue.
+    /// The call that wrote this version of the key is still waiting. If several calls share the
+    /// key, this call will write the key again at the head of the queue, to take the lock or
+    /// leadership.
     Waiting(i64),
-    /// The key was removed because it reached the head of the queue, and no waiting call took the
-    /// lock or leadership.
+    /// The key was removed as abandoned: it had reached the head of the queue, but no waiting call
+    /// came to take the lock or leadership.
     Unclaimed,
 }
 
-/// The writes that one lock or election call has made to its queue key. The list starts over if the
-/// key is deleted and created again.
+/// The writes that one lock or election call has made to its key in the waiting queue. If the key
+/// is deleted and created again, the earlier writes are forgotten.
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) done: Vec<Written>,
@@ -90,7 +95,8 @@ pub(super) struct Written {
 }
 
 impl Writes {
-    /// Waits for the result of the pending write, if there is one. It is safe to cancel.
+    /// Waits for the result of the write in flight, if there is one. Cancel safe: if this future is
+    /// dropped, a later call still gets the result.
     pub(super) async fn finish(&mut self) -> Result<Option<Written>, V3Error> {
         let Some(pending) = &mut self.pending else {
             return Ok(None);
@@ -125,8 +131,9 @@ impl Queue {
         }
     }
 
-    /// Returns whether the queue key `kv` was deleted as unclaimed. That happens if the key reaches
-    /// the head of its queue, and no waiting request takes the lock or leadership.
+    /// Returns whether the lock or election key `kv` was deleted for being unclaimed. A key is
+    /// unclaimed if it reaches the head of its queue, but no waiting request takes the lock or
+    /// leadership.
     pub(super) fn was_unclaimed(&self, kv: &KeyValue) -> bool {
         self.is_recorded(kv, Record::Unclaimed)
     }
@@ -137,7 +144,7 @@ impl Queue {
         tokio::time::sleep(RECORD_WAITING_AFTER).await;
         loop {
             // Ignore a failure, because the record is only an optimization. It speeds up the
-            // removal of the queue key if this call is abandoned.
+            // removal of the queue key after a call is abandoned.
             let _ = self.record(kv, Record::Waiting(kv.version)).await;
             tokio::time::sleep(RECORD_TTL / 2).await;
         }
@@ -193,9 +200,9 @@ impl Queue {
         while let Some(position) = self.locate(&Principal::Root, last).await?
             && position.own.mod_revision == last.mod_revision
         {
-            // The key may be removed only if every request that wrote it is marked as withdrawn or
-            // waiting. Remember a positive result, because the markers may expire while the key is
-            // still queued.
+            // Allow the key's removal only if every request that wrote it has a `Withdrawn` or
+            // `Waiting` marker. Once that is true, do not check again, because the markers may
+            // expire while the key is still queued.
             are_calls_known = are_calls_known || self.has_only_known_calls(last);
             let is_first = position.before.is_none();
 
@@ -222,11 +229,10 @@ impl Queue {
         Ok(matches!(result, OpResult::Txn { succeeded, .. } if succeeded))
     }
 
-    /// Stores `record`, a marker that helps to clean up the lock queue key `kv` after abandoned
-    /// calls.
+    /// Stores the marker `record` for `kv`, a key in a lock or election queue.
     ///
-    /// A full store does not accept the marker. If several calls shared the key and all were
-    /// abandoned, the key may then remain until its lease ends.
+    /// A full store refuses the marker. An abandoned key that several requests shared may then
+    /// remain until its lease ends.
     async fn record(&self, kv: &KeyValue, record: Record) -> Result<(), Refused> {
         let command = Command::Set {
             path: to_path(kv, record),
@@ -241,8 +247,8 @@ impl Queue {
     }
 }
 
-/// Returns the reserved v2 path of the marker `record`. `kv` is the v3 lock or election key that
-/// the marker describes.
+/// Returns the internal v2 key that records a fact about the v3 lock or election key `kv`. `record`
+/// is the fact, for example that the call which wrote `kv` was abandoned.
 fn to_path(kv: &KeyValue, record: Record) -> Path {
     let created = kv.create_revision;
     let key = encoding::hash::bytes(&kv.key);

@@ -37,7 +37,7 @@ pub struct RaftStatus {
     pub role: Role,
     /// The leader of the current term, if known.
     pub leader: Option<MemberId>,
-    /// The time at which `leader` last changed.
+    /// The time at which `leader` last changed, measured from `AppliedState::origin`.
     pub led_since: Duration,
     /// This member's estimate of the cluster clock, which follows the leader's.
     pub clock: Clock,

@@ -16,7 +16,6 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Creates a backup of a member's applied state.
     pub(super) fn new(applied: &AppliedState) -> Self {
         Self {
             position: applied.position(),
@@ -39,9 +38,9 @@ impl Backup {
         encode_snapshot(&self.meta, image::encode(&self.store))
     }
 
-    /// Returns the total length and the chunks of the snapshot file, with the v3 API's digest
-    /// appended. Encodes the store twice: once to measure the length, and once to produce the
-    /// chunks.
+    /// Returns the total length and the chunks of the snapshot file as the v3 API sends it, with
+    /// padding and a SHA-256 checksum appended. Encodes the store twice: once to measure the
+    /// length, and once to produce the chunks.
     pub(crate) fn pieces_with_digest(&self) -> (usize, impl Iterator<Item = Bytes>) {
         let length = self.pieces().map(|piece| piece.len()).sum();
         (length_with_digest(length), append_digest(self.pieces()))

@@ -33,7 +33,8 @@ pub(crate) enum ClusterChange {
     Promote(MemberId),
     /// Remove a member, dead or alive. A leader that is to be removed transfers leadership first.
     Remove(MemberId),
-    /// Check, without changing anything, that the quorum survives if this member stops in order to be replaced.
+    /// Check that the cluster would keep its quorum without the given member, which wants to stop
+    /// and be replaced. Changes nothing.
     MayStop(MemberId),
     /// Replace the cluster-wide settings, such as `activeSize`.
     Configure(Settings),
@@ -76,8 +77,8 @@ pub(super) enum Plan {
     ChangePermits(PermitChange, Vec<Step>),
     /// Transfer leadership: the leader itself is to be removed.
     TransferLeadership,
-    /// Postpone the change, because it depends on members that have neither confirmed that they are
-    /// reachable nor timed out.
+    /// Postpone the change until the members that it depends on have either responded to the leader
+    /// or timed out.
     AwaitResponses,
 }
 
@@ -197,8 +198,10 @@ fn decide_admission(
     admit(request, &state)
 }
 
-/// Plans the promotion of a learner that has caught up. A member that was explicitly added as a
-/// learner is not promoted; only its permission to join, which it no longer needs, is removed.
+/// Plans the promotion of a learner that has caught up.
+///
+/// A member that was explicitly added as a learner stays a learner. In that case, the plan only
+/// removes the member's permission to join, which is no longer needed.
 fn plan_caught_up(id: MemberId, store: &Store, configuration: &Configuration) -> Plan {
     let steps = vec![Step::AddVoter(id.get())];
     match (store.permit(id), store.stays_learner(id)) {
@@ -324,7 +327,8 @@ fn find_listed(id: MemberId, members: &[ListedMember]) -> Result<&ListedMember, 
     found.ok_or(ChangeError::NotFound)
 }
 
-/// Returns the step that removes a member from Raft's configuration, if it is there.
+/// Returns the step that removes member `id` from Raft's configuration, or no step if the
+/// configuration does not include the member.
 fn removal(id: MemberId, configuration: &Configuration) -> Vec<Step> {
     if configuration.contains(id.get()) {
         vec![Step::Remove(id.get())]

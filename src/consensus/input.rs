@@ -63,7 +63,7 @@ pub(crate) enum DriverInput {
     /// The given authenticated peer reports that it has durably recorded this member's removal.
     Removed(MemberId),
     /// The given peer reports that another process is already running with this member's identity,
-    /// as after a copy of the data directory. The string describes both processes.
+    /// for example because the data directory was copied. The string describes both processes.
     IsCopy(MemberId, String),
     /// Transfer leadership, if this member is the leader and another member can take over.
     TransferLeadership,
@@ -103,7 +103,7 @@ pub(crate) enum DriverRequest {
     },
 }
 
-/// A command of any API version that waits to be committed.
+/// An encoded v2 or v3 command that is waiting to be committed.
 pub(crate) struct Write {
     pub(super) command: Bytes,
     /// The destination for the result, which is sent once this member has applied the command.
@@ -131,7 +131,8 @@ impl Write {
     }
 }
 
-/// Deferred work on live watches, queued behind the driver's other inputs.
+/// Deferred work on open v2 watches. The Raft event loop does this work after the inputs that are
+/// already queued.
 pub(crate) enum WatchTask {
     /// Unregister a watch whose receiver was dropped.
     Remove(WatcherId),

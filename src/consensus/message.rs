@@ -72,8 +72,8 @@ pub enum RaftKind {
     TransferLeader,
     /// The leader's order to start an election at once, which is how it transfers leadership.
     TimeoutNow,
-    /// A request for the leader's commit index, which a member must apply before it serves a
-    /// linearizable read.
+    /// A request for the leader's commit index. The sender must apply the log up to that index
+    /// before it serves a linearizable read.
     ReadIndex,
     /// The leader's response to `ReadIndex`, with the commit index that a linearizable read must
     /// wait for.
@@ -152,7 +152,8 @@ impl RaftMessage {
     }
 
     fn with_context(kind: RaftKind, (term, index): (u64, u64), context: Bytes) -> Self {
-        // Wrap the context in an entry, where the raft crate expects it.
+        // Wrap the context in a dummy entry, because the raft crate reads it from the message's
+        // `entries`.
         let context = Entry {
             index: 0,
             term: 0,

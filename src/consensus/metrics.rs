@@ -27,7 +27,7 @@ pub struct Metrics {
     pub leader_changes: Number,
     /// The index of the last entry that is known to be committed.
     pub committed: Number,
-    /// Writes that were refused because they were not applied in time.
+    /// Number of writes that timed out before this member applied them.
     pub failed_writes: Number,
     /// Number of v2 watches that are currently waiting for an event.
     pub watches: Number,
@@ -41,9 +41,9 @@ pub struct Metrics {
     pub log_writes: Histogram,
     /// The duration of the slowest recent write to the log.
     pub longest_log_write: Longest,
-    /// Bytes of entries written to the log.
+    /// The total size of the entries written to the log, in bytes.
     pub log_written_bytes: Number,
-    /// The size of the log on disk.
+    /// The size of the write-ahead log on disk, in bytes.
     pub log_bytes: Number,
     /// Time to encode and write a snapshot.
     pub snapshots: Histogram,
@@ -64,8 +64,9 @@ pub struct Metrics {
     /// The time at which the oldest unsynced write was queued, if there is one. Encoded by
     /// `encode_time`.
     unsynced_since: Number,
-    /// The time at which the leader began to refuse requests because too few of the cluster's
-    /// initial voters have joined and are reachable. Encoded by [`encode_time`].
+    /// The time since which the leader has refused requests because it cannot reach a majority of
+    /// the voters. Initial voters that have not joined yet count as unreachable. Encoded by
+    /// [`encode_time`].
     quorum_lost_since: Number,
     /// The probe that detects a moved or deleted WAL. It is set when the WAL thread starts.
     log: OnceLock<Arc<Presence>>,
@@ -74,7 +75,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// Registers the WAL that [`Metrics::check_log`] checks for having been moved or deleted.
+    /// Registers the WAL, so that [`Metrics::check_log`] can detect if it is moved or deleted.
     pub(super) fn watch_log(&self, presence: Arc<Presence>) {
         self.log.get_or_init(|| presence);
     }
@@ -114,18 +115,18 @@ impl Metrics {
         self.unsynced_since.set(encode_time(since));
     }
 
-    /// Records whether the leader is out of contact with a majority of all voters, counting the
-    /// initial voters that have not joined yet. Keeps the time at which this condition began.
+    /// Records whether the leader reaches too few voters to serve clients, and since when. It needs
+    /// a majority of all voters, counting the initial voters that have not joined yet.
     pub(super) fn set_quorum_lost(&self, is_lost: bool, now: Duration) {
         let since = is_lost.then(|| self.quorum_lost_since().unwrap_or(now));
         self.quorum_lost_since.set(encode_time(since));
     }
 
-    /// Returns the time since which the leader has reached too few voters to serve clients, or
-    /// `None` if it reaches enough.
+    /// Returns the time since which the leader has been unable to reach a majority of the voters,
+    /// or `None` if it reaches a majority.
     ///
-    /// Tracked only while some of the cluster's initial voters have not joined. They count towards
-    /// the cluster's size here, so this majority can be larger than Raft's quorum.
+    /// Tracked only while some of the cluster's initial voters have not joined. Unlike Raft's
+    /// quorum, this majority is computed with those missing voters included.
     pub(crate) fn quorum_lost_since(&self) -> Option<Duration> {
         let nanos = self.quorum_lost_since.get().checked_sub(1);
         nanos.map(Duration::from_nanos)

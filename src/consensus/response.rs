@@ -88,7 +88,7 @@ pub struct Position {
     pub index: u64,
     /// The index of the last applied entry.
     pub raft_index: u64,
-    /// This member's Raft term.
+    /// This member's current election term, sent as `X-Raft-Term`.
     pub raft_term: u64,
 }
 

@@ -1,8 +1,8 @@
-//! Conversions between this crate's types and those of the raft crate.
+//! Conversions between oxetcd's types and those of the raft crate.
 //!
-//! Bytes from peers must never reach the raft crate's decoder. The crate decodes the `data` field
-//! of membership entries, so that field is left empty. The membership change goes in the `context`
-//! field instead, in oxetcd's own encoding.
+//! The raft crate decodes the `data` field of membership entries. That field is left empty, so that
+//! untrusted bytes from peers never reach the crate's decoder. The membership change goes in the
+//! `context` field instead, in oxetcd's own encoding.
 
 use raft::eraftpb;
 use raft::prelude::{ConfState, MessageType};

@@ -148,8 +148,8 @@ impl RaftLog {
         self.entries.iter().filter(move |entry| entry.index > index)
     }
 
-    /// Returns whether a follower has needed a newer snapshot than [`RaftLog::snapshot_meta`] since
-    /// the last call.
+    /// Returns and clears the flag that a follower needs a newer snapshot than
+    /// [`RaftLog::snapshot_meta`].
     pub(crate) fn take_newer_wanted(&self) -> bool {
         self.newer_wanted.take()
     }
@@ -203,7 +203,8 @@ impl Storage for RaftLog {
         if index == before {
             return Ok(term);
         }
-        // Check the snapshot first, because it records its term even after its entry was dropped.
+        // Check the snapshot before reporting the entry as compacted. A snapshot stores the term of
+        // its last entry, even if the log no longer has that entry.
         if index == self.snapshot.index {
             return Ok(self.snapshot.term);
         }
@@ -226,8 +227,8 @@ impl Storage for RaftLog {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        // Request a new snapshot if the current one is too old, or does not list `to` as a member.
-        // The receiver would reject a snapshot that omits it.
+        // Request a new snapshot if the current one is too old, or does not list the recipient `to`
+        // as a member. A member rejects any snapshot in which it is not listed.
         let is_old = self.snapshot.index < request_index.max(self.before.0);
         if is_old || !self.snapshot.configuration.contains(to) {
             self.newer_wanted.set(true);

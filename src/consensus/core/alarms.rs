@@ -12,8 +12,8 @@ use crate::store::{Alarm, AlarmChange, Command, codec};
 /// Time to wait for a proposed alarm change to be applied before proposing it again.
 const CHANGE_WAIT: Duration = Duration::from_secs(2);
 
-/// Minimum interval between leadership transfers caused by a full disk. They are limited because a
-/// transfer blocks all writes, including the deletes that would free space.
+/// The minimum interval between leadership transfers caused by a full disk. The limit is needed
+/// because a transfer blocks all writes, including the deletes that would free space.
 const TRANSFER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The delay between a store hash mismatch and the CORRUPT alarm. It gives all members time to
@@ -52,8 +52,9 @@ impl Difference {
     /// Records whether this member's store differs from another member's. Returns whether the
     /// CORRUPT alarm should be active.
     ///
-    /// The alarm is cleared only after this process has seen a difference disappear. A restart
-    /// alone does not clear it, although `differs` is false until hashes are compared again.
+    /// The alarm is cleared only after this process has seen `differs` change from true to false. A
+    /// false value alone is not enough, because after a restart `differs` is false until hashes are
+    /// compared again.
     fn note(&mut self, differs: bool, is_active: bool, now: Duration) -> bool {
         if !differs {
             self.is_over |= self.since.take().is_some();
@@ -107,8 +108,8 @@ impl Core {
     /// Proposes alarm changes, unless the same changes are already in flight.
     fn send_changes(&mut self, changes: Vec<(Alarm, bool)>, now: Duration) {
         if changes.is_empty() {
-            // Forget the last proposal. If an operator clears the alarm, this member can then raise
-            // it again at once.
+            // Forget the last proposal. If an operator clears the alarm, raising it again is then
+            // not delayed as a duplicate of that proposal.
             self.alarms.sent = None;
         }
         if changes.is_empty() || self.leader().is_none() {
@@ -197,7 +198,8 @@ impl Core {
     }
 }
 
-/// Returns whether the quota alarm should be active. An active alarm clears only at 90% of the quota, to avoid flapping.
+/// Returns whether the quota alarm should be active. To avoid flapping, an active alarm clears only
+/// when usage falls below 90% of the quota.
 fn is_above_quota(bytes: u64, quota: Option<u64>, is_active: bool) -> bool {
     quota.is_some_and(|quota| bytes >= quota || is_active && bytes >= quota / 10 * 9)
 }

@@ -44,7 +44,7 @@ pub(crate) struct Applier {
 
 #[derive(Default)]
 pub(crate) struct ApplyOutcome {
-    /// Bytes of the entries' payloads.
+    /// The total payload size of the applied log entries.
     pub(crate) bytes: u64,
     /// Whether the member list or the Raft configuration (voters and learners) changed.
     pub(crate) members_changed: bool,

@@ -51,7 +51,8 @@ impl CommitNotifier {
         told.committed = told.committed.max(committed);
     }
 
-    /// Returns the followers that must be sent this commit index now.
+    /// Returns the followers that must be sent the commit index `committed` now, and marks them as
+    /// notified.
     fn take_due(
         &mut self,
         followers: impl Iterator<Item = u64>,

@@ -32,7 +32,8 @@ pub(super) struct DiskWatch {
     /// The preallocated WAL space that is left after the disk has filled up, in bytes. `None` if
     /// the disk is not full.
     space: Option<u64>,
-    /// The sequence number and size in bytes of each unsynced WAL write. The limits on the WAL queue also bound this list.
+    /// The sequence number and size in bytes of each unsynced WAL write. The list cannot grow
+    /// without bound, for the reasons given at `WalQueue`.
     unsynced: VecDeque<(u64, u64)>,
 }
 
@@ -160,11 +161,10 @@ impl Core {
         self.disk.is_commit_due || self.is_disk_full() && self.snapshots.has_note()
     }
 
-    /// Returns a WAL write that records the commit index, and any new snapshot that allows the log
-    /// to be compacted.
+    /// Returns a WAL write that records the commit index. If a snapshot has just been saved, the
+    /// write records it too, so that the log can be compacted.
     ///
-    /// The write is due when the log is idle, or at once if compacting would free space on a full
-    /// disk. Returns `None` if it is not due.
+    /// Returns `None` unless the log is idle, or the disk is full and compacting would free space.
     pub(super) fn write_commit(&mut self, now: Duration) -> Option<WalWrite> {
         if !self.is_commit_due() {
             return None;

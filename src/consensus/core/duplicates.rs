@@ -22,17 +22,20 @@ impl Core {
 
         // Search the log only in the two cases in which a duplicate is possible:
         //
-        // - This is the follower's first batch in this term, so an earlier leader may have appended
-        //   it.
-        // - A sequence number is not above the highest number seen from this follower.
+        // - This is the follower's first batch in this term. An earlier leader may have appended
+        //   the same commands.
+        // - The batch has a sequence number at or below the highest that this follower has sent
+        //   before.
         if known.is_none() || sequences().min() <= known {
             let unapplied = self.find_unapplied(from);
             last = last.max(unapplied.last().copied());
             self.applier.with_store(|store| {
-                // Drop a retry of an applied command only from cluster version 4 on. Below that
-                // version, the sender may run an older release, which responds to its client only
-                // when it sees the command in the log. That sender needs the duplicate entry if it
-                // received a snapshot instead of the original entry.
+                // From cluster version 4 on, also drop retries of commands that are already
+                // applied.
+                //
+                // Below version 4, keep them, because the sender may run an older release. That
+                // release responds to its client only when it sees the command in the log. If it
+                // received a snapshot instead of the original entry, it needs the duplicate.
                 let is_applied =
                     |id| store.version() >= ClusterVersion::V4 && store.has_applied(id);
                 commands.retain(|command| {
@@ -44,8 +47,8 @@ impl Core {
         self.last_forwarded.extend(last.map(|last| (from, last)));
     }
 
-    /// Removes the writes that are already applied from `retries`, and fails their requests. This
-    /// member received these writes inside a snapshot, so it has no results to return.
+    /// Removes from `retries` the writes that are already applied, and fails their requests. Their
+    /// effects reached this member in a snapshot, so it has no results to return.
     pub(super) fn refuse_skipped(&mut self, retries: &mut Vec<Forwarded>) {
         self.applier.with_store(|store| {
             for skipped in retries.extract_if(.., |retry| store.has_applied(retry.id)) {

@@ -109,8 +109,8 @@ impl Core {
             return true;
         }
 
-        // In a tie, this member has the higher id, so it ignores the other candidate's request. It
-        // stops doing so after half an election timeout, so that the other candidate can win if
+        // Ignore the other candidate's request in a tie, which this member wins with its higher id.
+        // Stop ignoring it after half an election timeout, so that the other candidate can win if
         // this member's campaign stalls.
         !is_tie || raft.election_elapsed > self.settings.election_ticks / 2
     }

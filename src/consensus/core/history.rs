@@ -11,9 +11,9 @@ use super::Core;
 use crate::store::mvcc::{Keyspace, Revision};
 use crate::store::{ClusterTime, Store};
 
-/// The divisor of the quota that gives the minimum size of history worth compacting to free space.
-/// That minimum is capped at `LAG_BYTES / 2`. Without a minimum, a nearly full store would be
-/// compacted after every write.
+/// The divisor that sets how large the v3 history must be before it is compacted to free space. The
+/// threshold is `quota / QUOTA_SHARE_MIN`, but at most `LAG_BYTES / 2`. Without a threshold, a
+/// nearly full store would be compacted after every write.
 const QUOTA_SHARE_MIN: u64 = 64;
 
 /// The maximum bytes of old key versions that are exempt from the quota. The exemption leaves room
@@ -42,7 +42,8 @@ impl Core {
 
         self.applier.with_store(|store| {
             let keyspace = store.keyspace();
-            // Wait until the last compaction has freed its versions. Until then, the store's size still includes them.
+            // Do not compact again until the last compaction has freed the old versions, because
+            // the store's size still includes them.
             if !keyspace.is_swept_to(keyspace.compacted()) {
                 return None;
             }
@@ -98,8 +99,10 @@ impl Core {
     }
 
     /// Returns the store size to compare with the quota. Excludes up to [`LAG_BYTES`] of old v3
-    /// versions, which automatic compaction may be about to free. A leader with a configured
-    /// history retention excludes nothing.
+    /// versions, which automatic compaction may be about to free.
+    ///
+    /// Excludes nothing on a leader with a configured history retention, because that setting turns
+    /// this compaction off.
     pub(super) fn count_quota_bytes(&self, store: &Store) -> u64 {
         let is_kept = self.keeps_history && self.leads();
         let allowance = if is_kept { 0 } else { LAG_BYTES };
@@ -107,8 +110,9 @@ impl Core {
     }
 }
 
-/// Returns whether old versions take up more than half of the quota that live data leaves free.
-/// Returns false if they are too small to be worth compacting.
+/// Returns whether old key versions use more than half of the space available to them, which is the
+/// quota minus the live data. Returns false if the old versions are too small to be worth
+/// compacting.
 fn is_near_quota(store: &Store, quota: u64) -> bool {
     let past = store.keyspace().past_bytes() as u64;
     let free = quota.saturating_sub(store.size().bytes as u64 - past);

@@ -27,7 +27,8 @@ const REPORT_AFTER: Duration = Duration::from_secs(5);
 /// The interval between repeated reports that this member's Raft log lacks committed entries.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
-/// What peers have reported as committed, used to detect entries missing from the local log.
+/// The commit position that peers have reported, and related timers. Used to detect entries that
+/// are missing from this member's log.
 #[derive(Default)]
 pub(super) struct KnownEntries {
     /// The term and index of the last entry known to be committed. If this member's log has lost
@@ -90,7 +91,7 @@ impl Core {
         self.ticked_until < self.known_entries.abstains_until
     }
 
-    /// Returns the term and index of the last entry.
+    /// Returns the term and index of the last entry in this member's Raft log, committed or not.
     pub(super) fn last_entry(&self) -> (u64, u64) {
         let log = &self.raft.raft.raft_log;
         (log.last_term(), log.last_index())

@@ -1,5 +1,7 @@
-//! Membership management. The leader promotes learners, removes members and proposes changes. Every member tracks its peers'
-//! last contact and current addresses.
+//! Manages the cluster's membership.
+//!
+//! - The leader proposes membership changes, such as promoting a learner or removing a member.
+//! - Every member tracks each peer's current address, and when it last heard from that peer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,9 +18,9 @@ use crate::consensus::change::{self, ClusterChange};
 use crate::consensus::pending::member_changes::{self, ChangeResponder, Next, not_leader};
 use crate::store::{Store, codec};
 
-/// The interval at which the leader looks for a member to remove. It removes a member that has been
-/// silent for too long, or when the cluster is larger than `activeSize`. Each check removes at most
-/// one member.
+/// The interval at which the leader looks for a member to remove. A member is removed if it has
+/// been silent for too long, or if the cluster is larger than `activeSize`. Each check removes at
+/// most one member.
 const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Number of election timeouts for which a leader tries to transfer leadership when its own removal is requested.
@@ -47,8 +49,8 @@ pub(super) struct PeerActivity {
     /// - An operator has changed the URL, but the member listens at its old address until it
     ///   restarts.
     announced_urls: BTreeMap<MemberId, String>,
-    /// The time at which this leader first saw each learner. Until a learner sends a message, its
-    /// silence is measured from this time.
+    /// The time at which this leader first saw each learner. It stands in for the time of last
+    /// contact until the learner sends its first message.
     learners_since: BTreeMap<MemberId, Duration>,
     /// The members that the leader has not heard from recently.
     silent: BTreeSet<MemberId>,
@@ -188,9 +190,9 @@ impl Core {
         let due: Vec<MemberId> = learners.filter(is_due).collect();
 
         let voters = self.applier.configuration().voters.len();
-        // While the cluster is forming, delay promotions until they would make a majority of the
-        // initial members voters. A smaller group of voters could lose its quorum through one
-        // failure, and then be unable to admit the remaining members.
+        // While the cluster is forming, promote no learner until enough are ready that a majority
+        // of the initial members will be voters. A smaller group of voters could lose its quorum
+        // through one failure, and then be unable to admit the remaining members.
         let is_early = self.applier.with_store(|store| {
             let ready = store.missing_voters().filter(|id| due.contains(id)).count();
             let expected = voters + store.missing_voters().count();
@@ -379,7 +381,8 @@ impl Core {
         }
     }
 
-    /// Returns the members. If a member has announced a peer URL, that URL replaces the stored one.
+    /// Returns the members. If a member has reported its own peer URL, uses that URL instead of the
+    /// one in the store.
     pub(super) fn members_with_current_urls(&mut self) -> Vec<Member> {
         let mut members = self.applier.members();
         let PeerActivity {
@@ -436,9 +439,8 @@ impl Core {
     /// member's id. The report is trusted only if `by` is a voter, and this member has had no
     /// leader for `COPY_TIMEOUTS` election timeouts.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
-        // Measure the time without a leader from `led_since`, the time of the last leader change.
-        // That field is part of `raft_status`, which can lag behind Raft, so require both to show
-        // no leader.
+        // Check for a leader both in Raft and in `raft_status`, which can lag behind Raft.
+        // `led_since` marks the loss of the leader only once `raft_status` shows no leader.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
         let leaderless = now.saturating_sub(self.raft_status.led_since);
         !has_leader

@@ -24,11 +24,11 @@ use crate::store::Store;
 /// smaller.
 #[derive(Default)]
 pub(super) struct FullQuorum {
-    /// Whether the leader has lost contact with a majority of the initial voters, counting those
-    /// that have not joined.
+    /// Whether the reachable voters are too few to form a majority. Initial voters that have not
+    /// joined count towards the total.
     pub(super) is_lost: bool,
-    /// Whether the leader must force a new Raft term, because clients could not renew their leases
-    /// while `is_lost` was set. A new term resets each lease to its full TTL.
+    /// Whether the leader must force a new Raft term, which resets each lease to its full TTL. The
+    /// reset is needed because clients cannot renew their leases while `is_lost` is set.
     needs_new_term: bool,
     /// The voters that have responded to each pending read-index query, keyed by the context bytes
     /// that identify the query.
@@ -40,16 +40,16 @@ pub(super) struct FullQuorum {
 }
 
 impl Core {
-    /// Returns the size of the quorum if initial voters that have not joined yet are counted too.
-    /// Returns `None` if counting them does not enlarge the quorum.
+    /// Returns how many votes make a majority of all voters, including the initial voters that have
+    /// not joined yet. Returns `None` if Raft's own quorum is just as large.
     pub(super) fn full_quorum_size(&self) -> Option<usize> {
         let voters = self.applier.configuration().voters.len();
         let missing = (self.applier).with_store(|store| store.missing_voters().count());
         Some(majority(voters + missing)).filter(|size| *size > majority(voters))
     }
 
-    /// Returns whether enough voters have joined and are responding to form a majority of all
-    /// voters, joined or not. A read-index query needs that majority.
+    /// Returns whether the responding voters form a majority, as a read-index query requires.
+    /// Initial voters that have not joined yet count towards the total.
     pub(super) fn may_reach_full_quorum(&self) -> bool {
         let voters = self.applier.configuration().voters.len();
         !self.full_quorum.is_lost && self.full_quorum_size().is_none_or(|size| size <= voters)
@@ -57,8 +57,9 @@ impl Core {
 
     /// Returns whether this leader may expire keys and leases.
     ///
-    /// While some initial voters have not joined, Raft's quorum is not enough. The leader must have
-    /// heard recently from a majority of all voters, joined or not.
+    /// Raft's quorum counts only the voters that have joined. To prevent split brain while some
+    /// initial voters are missing, the leader must have heard recently from a majority of all
+    /// voters, joined or not.
     pub(super) fn may_expire(&self, now: Duration) -> bool {
         let has_responded = |size| {
             let liveness = self.liveness(now);
@@ -110,8 +111,9 @@ impl Core {
         }
     }
 
-    /// Delays the writes in `batch` until the next read-index query confirms that the leader has a
-    /// quorum.
+    /// Delays the writes in `batch` until a majority of all voters has confirmed this leader
+    /// through a read-index query. "All voters" includes the initial voters that have not joined
+    /// yet.
     pub(super) fn hold_writes(&mut self, batch: Vec<Forwarded>) {
         if !self.may_reach_full_quorum() {
             return self.writes.mark_unsent(batch.iter().map(|write| write.id));
@@ -124,8 +126,9 @@ impl Core {
         self.reads.add_query(self.settings.member, context);
     }
 
-    /// Releases the writes that were held until a quorum responded, so that they get proposed.
-    /// `context` encodes the number of the last batch to release.
+    /// Queues the writes that were waiting for proof that enough voters are reachable. `context`
+    /// comes from the read-index query that gave the proof, and encodes the number of the last
+    /// batch to queue.
     pub(super) fn release_writes(&mut self, context: &[u8], now: Duration) {
         let last = context.try_into().map_or(0, u64::from_be_bytes);
         let held = &mut self.full_quorum.held;
@@ -134,12 +137,12 @@ impl Core {
         self.queue_commands(released, now);
     }
 
-    /// Counts a heartbeat response towards confirming a pending read, while some initial voters
-    /// have not joined.
+    /// Counts a heartbeat response towards confirming a pending read. Does nothing once all initial
+    /// voters have joined.
     ///
-    /// The read needs a majority of all initial voters, but the raft crate counts only those that
-    /// have joined. So the read-index context is removed from each response until enough voters
-    /// have responded.
+    /// The read needs a majority of all initial voters, but the raft crate would accept a majority
+    /// of those that have joined. To keep the crate from confirming the read early, this removes
+    /// the read-index context from each response until enough voters have responded.
     pub(super) fn count_response(&mut self, from: MemberId, response: &mut RaftMessage) {
         let Some(size) = self.full_quorum_size() else {
             return;

@@ -67,7 +67,8 @@ pub use work::{Recovered, WalWrite, Work};
 pub struct Core {
     settings: Settings,
     raft: RawNode<RaftLog>,
-    /// The time up to which the raft crate has run its ticks.
+    /// The time up to which Raft ticks have been run or skipped. The next tick is scheduled from
+    /// this time.
     ticked_until: Duration,
     clock: Clock,
     applier: Applier,
@@ -100,13 +101,14 @@ pub struct Core {
     /// The timestamp of the last proposed entry that expires keys or updates the cluster clock.
     /// Cleared once that entry is applied.
     clock_proposed: Option<ClusterTime>,
-    /// The timestamp of the last proposed v3 maintenance entry, until that entry is applied.
+    /// The timestamp of the last proposed entry that compacts the v3 history or expires leases.
+    /// Cleared once that entry is applied.
     maintenance_proposed: Option<ClusterTime>,
     /// The v3 revision at the time when this leader last proposed to free compacted key versions.
     /// `None` while no such maintenance is due.
     maintained_revision: Option<Revision>,
-    /// Whether an auto-compaction retention is configured. If so, the core does not compact old v3
-    /// versions on its own.
+    /// Whether the operator has configured an auto-compaction retention. If so, the core skips its
+    /// default compaction of old v3 versions.
     keeps_history: bool,
     /// The wall-clock time at which this process's monotonic clock read zero, if known.
     wall_clock: Option<WallTime>,
@@ -253,7 +255,8 @@ impl Core {
         }
     }
 
-    /// Handles a message from another member. A snapshot message goes to [`Core::snapshot_received`] instead.
+    /// Handles a message from another member. For a snapshot message, call
+    /// [`Core::snapshot_received`] instead.
     pub fn step(&mut self, message: Message, now: Duration) {
         let from = message.from.get();
         let to = message.to.get();
@@ -432,16 +435,14 @@ impl Core {
         }
     }
 
-    /// Returns whether this member is the leader or may start an election. The raft crate must not
-    /// be ticked otherwise.
+    /// Returns whether this member may start an election. The raft crate must not be ticked
+    /// otherwise. Returns false in three cases:
     ///
-    /// An election must wait in three cases:
-    ///
-    /// - Committed entries are missing from this member's log.
     /// - A snapshot is being installed. The raft crate would read entries that the snapshot has
     ///   replaced.
-    /// - This member is the only voter, and its log is not synced. It would win at once, skipping
-    ///   the sync that normally precedes a vote request.
+    /// - This member is not the leader, and committed entries may be missing from its log.
+    /// - This member is the only voter, is not yet the leader, and has unsynced entries. It would
+    ///   win at once, skipping the sync that normally precedes a vote request.
     fn may_campaign(&self) -> bool {
         let alone = self.applier.configuration().voters == [self.settings.member.get()];
         self.installing.is_none()
@@ -478,7 +479,8 @@ impl Core {
         let Some(bytes) = bytes else {
             self.snapshots.record_failed();
             if self.snapshots.is_stuck() {
-                // Transfer leadership, so that a member with a working disk writes the snapshot that a follower needs.
+                // Writing a needed snapshot keeps failing here. Transfer leadership, so that a
+                // member with a working disk can provide the snapshot to a lagging follower.
                 self.transfer_leadership();
             }
             return;

@@ -13,8 +13,9 @@ const WINDOW_APPENDS: usize = 512;
 /// Maximum bytes of unacknowledged appends to a follower. The raft crate limits only their number.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// The batch size, in entries, from which a heavily loaded leader waits briefly for the next batch
-/// to grow equally large. Waiting pays off because the same clients are likely to write again.
+/// The minimum number of entries in a large batch. After a large batch, a heavily loaded leader
+/// waits briefly for the next batch to reach the same size, because the same clients are likely to
+/// write again.
 const LINGER_ENTRIES: usize = 8;
 
 /// Time for which the next batch may wait for more entries, as a multiple of the commit latency.
@@ -28,7 +29,8 @@ const LINGER_MAX: Duration = Duration::from_millis(15);
 /// The batches of log entries that this leader has recently proposed.
 #[derive(Default)]
 pub(super) struct Pipeline {
-    /// The most recent batches, oldest first. `WINDOW_APPENDS` and `WINDOW_BYTES` limit them, but the newest is always kept.
+    /// The most recent batches, oldest first. Old batches are dropped to stay within
+    /// `WINDOW_APPENDS` and `WINDOW_BYTES`, but the newest batch is always kept.
     batches: VecDeque<Batch>,
     bytes: usize,
     committed: u64,

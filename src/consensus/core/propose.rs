@@ -180,8 +180,9 @@ impl Core {
             return;
         }
 
-        // Look for the next TTL deadline that no proposed expiry entry covers yet. Waiting for the
-        // proposed entry to be applied would delay later expiries if the leader's disk is stalled.
+        // If an earlier proposal is still in flight, look for the first TTL deadline after its
+        // timestamp. Do not wait for that proposal to be applied, because a stalled disk on the
+        // leader would then delay later expiries.
         let proposed = self.clock_proposed;
         let (has_deadlines, next, written, zero) = self.applier.with_store(|store| {
             let first = store.next_deadline();
@@ -208,7 +209,8 @@ impl Core {
         self.queue(reading, None, &codec::encode_command(&command));
     }
 
-    /// Queues v3 compaction and maintenance steps, if they are due and the previous steps have been applied.
+    /// Queues the log entries that compact the v3 history, free compacted versions and expire
+    /// leases. Does nothing unless they are due and the previous such entries have been applied.
     pub(super) fn propose_maintenance(&mut self, now: Duration) {
         if self.maintenance_proposed.is_some() || !self.has_log_space(0) {
             return;

@@ -61,10 +61,12 @@ impl Core {
         }
     }
 
-    /// Handles a follower's read-index query: responds at once if that is safe, or else adds it to the leader's next query.
+    /// Handles a follower's read-index query. Responds at once if this leader and the follower form
+    /// a majority, and the leader knows the commit index. In other cases, the response waits for
+    /// the leader's next read-index query.
     ///
-    /// A query proves that its sender has not voted in a later term. If the sender and this leader form a majority, no later
-    /// leader can exist, so no other voter has to be asked.
+    /// The immediate response is safe, because the query proves that the follower has not voted in
+    /// a later term. No newer leader can exist without a vote from one of the two.
     pub(super) fn take_query(&mut self, from: MemberId, message: &mut RaftMessage) {
         // Drop a query meant for another leader or term. The sender retries once it knows the new leader.
         if !self.leads() || message.term != self.term() {
@@ -101,13 +103,14 @@ impl Core {
         self.send_raft(to, response);
     }
 
-    /// Returns whether this leader has committed an entry of its own term, which makes its commit index current.
+    /// Returns whether this leader has committed an entry of its own term. Until it has, its commit
+    /// index may be out of date.
     fn knows_commit(&self) -> bool {
         self.raft.raft.commit_to_current_term()
     }
 
-    /// Returns whether the current term is durable. Until then it must not appear in a message, because a crash would lose
-    /// it.
+    /// Returns whether the current term is on disk. Messages must not carry the term before then,
+    /// because this member would forget the term in a crash.
     fn is_term_on_disk(&self) -> bool {
         self.hard_state.term == self.term() && !self.pending_readies.has_vote()
     }

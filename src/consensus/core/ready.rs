@@ -140,7 +140,7 @@ impl Core {
         }
     }
 
-    /// Returns the snapshot that is due, if there is one.
+    /// Returns a job that writes a snapshot, if a snapshot is due.
     fn take_snapshot(&mut self, now: Duration) -> Option<SnapshotJob> {
         let log = &self.raft.raft.raft_log;
         let term = log.term(self.applier.applied_index()).unwrap_or(0);
@@ -184,8 +184,9 @@ impl Core {
         self.snapshots.add_applied(outcome.bytes, store_bytes);
     }
 
-    /// Frees applied entries that no member needs. The leader knows each follower's progress; any other member keeps a tail
-    /// of recent entries, in case it becomes leader.
+    /// Frees the applied log entries that no member needs. The leader keeps the entries that its
+    /// slowest follower lacks. Any other member keeps a tail of recent entries, in case it becomes
+    /// leader.
     fn forget_entries(&mut self) {
         let applied = self.applied_index();
         let raft = &self.raft.raft;

@@ -15,10 +15,10 @@ use crate::wal::SnapshotMeta;
 /// after a snapshot.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 
-/// The ratio of log size to last snapshot size that a periodic snapshot requires. Once the log
-/// reaches [`LOG_BYTES_MAX`], a ratio of 1 is enough.
+/// The factor by which the log must outgrow the last snapshot before a periodic snapshot is taken.
+/// Once the log reaches [`LOG_BYTES_MAX`], it only has to be as large as the last snapshot.
 ///
-/// A higher ratio means fewer snapshots, but more log to replay at a restart.
+/// A higher factor means fewer snapshots, but more log to replay at a restart.
 const LOG_SIZE_FACTOR: u64 = 4;
 
 /// The divisor that sets how much overwritten or deleted data may remain on disk. The limit is
@@ -42,7 +42,8 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// A snapshot to encode and write on a background thread.
 pub struct SnapshotJob {
-    /// The snapshot's index, term and configuration.
+    /// The Raft index and term of the snapshot's last entry, and the cluster's membership at that
+    /// index.
     pub meta: SnapshotMeta,
     /// A copy-on-write clone of the store at the snapshot's index.
     pub store: Store,
@@ -89,7 +90,7 @@ pub(crate) struct SnapshotSchedule {
     unrecorded_snapshot: Option<SnapshotMeta>,
 }
 
-/// An attempt to make space on a full disk.
+/// An attempt to free space on a full disk by writing a snapshot.
 #[derive(Clone, Copy)]
 struct SpaceAttempt {
     at: Duration,
@@ -130,8 +131,8 @@ impl SnapshotSchedule {
         self.store_bytes = store_bytes;
     }
 
-    /// Requests a snapshot that covers the log up to `index`. `response` receives true once the snapshot replaces those
-    /// entries, and false if the snapshot cannot be written.
+    /// Requests a snapshot that covers the log up to `index`. `response` receives true once the
+    /// snapshot is on disk and replaces that part of the log, or false if it cannot be written.
     pub(crate) fn request_up_to(&mut self, index: u64, response: oneshot::Sender<bool>) {
         self.waiting.retain(|(_, response)| !response.is_closed());
         self.waiting.push((index, response));
@@ -178,7 +179,8 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Returns the snapshot to take now, if one is due; `term` is that of the last applied entry.
+    /// Returns a job that writes a snapshot, if a snapshot is due. `term` is the term of the last
+    /// applied entry.
     pub(crate) fn take_due(
         &mut self,
         applier: &Applier,
@@ -276,8 +278,8 @@ impl SnapshotSchedule {
         self.running = false;
     }
 
-    /// Returns whether a needed snapshot has failed at least twice in a row. A snapshot is needed
-    /// to catch up a follower or to free disk space.
+    /// Returns whether at least two snapshots in a row have failed, and the last one was needed to
+    /// catch up a follower or to free disk space.
     pub(crate) fn is_stuck(&self) -> bool {
         self.failures >= 2 && self.is_needed
     }

@@ -9,8 +9,8 @@ use crate::consensus::message::{RaftKind, RaftMessage};
 use crate::store::{ClusterTime, codec};
 use crate::wal::{Entry, EntryKind, SnapshotMeta};
 
-/// Restores the cluster clock at startup. Starts from `reading`, the time stored in the snapshot,
-/// and follows the timestamps of the later log entries.
+/// Restores the cluster clock at startup. Sets the clock to `reading`, the time stored in the
+/// snapshot, and then adjusts it to the timestamp of each later log entry.
 pub(super) fn recover_clock(
     reading: ClusterTime,
     snapshot: &SnapshotMeta,

@@ -23,8 +23,8 @@ pub struct Recovered {
 pub struct Work {
     /// The messages for other members, such as appends, votes and forwarded writes.
     pub messages: Vec<Message>,
-    /// A batch to write to the WAL. Once it is synced, the caller must pass its number to
-    /// [`Core::persisted`](super::Core::persisted).
+    /// A batch to write to the WAL. Once the batch is synced, the caller must pass the batch's
+    /// number to [`Core::persisted`](super::Core::persisted).
     pub write: Option<WalWrite>,
     /// A snapshot to encode and write on a background thread.
     pub snapshot: Option<SnapshotJob>,
@@ -41,7 +41,8 @@ pub struct Work {
 /// A batch that the driver must append to the write-ahead log.
 #[derive(Debug)]
 pub struct WalWrite {
-    /// The sequence number that is reported once the write is synced. It never decreases.
+    /// The sequence number to pass to `Core::persisted` once this write is synced. It never
+    /// decreases from one write to the next.
     pub number: u64,
     /// The log entries and Raft state that are made durable in one step.
     pub batch: Batch,

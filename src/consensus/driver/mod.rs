@@ -65,7 +65,8 @@ pub(super) struct Driver<O> {
     /// The interval between calls of `Core::tick`.
     pub(super) tick: Duration,
     pub(super) origin: Instant,
-    /// The sequence number and enqueue time of each unsynced WAL write. The limits on [`WalQueue`] also bound this list.
+    /// The sequence number and enqueue time of each unsynced WAL write. The list cannot grow
+    /// without bound, for the reasons given at [`WalQueue`].
     pub(super) unsynced: VecDeque<(u64, Duration)>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) slow_applies: LineLimit,
@@ -93,8 +94,8 @@ fn wall_clock_before(elapsed: Duration) -> WallTime {
 }
 
 impl<O: Outbox> Driver<O> {
-    /// Handles inputs and ticks until the member is stopped or removed. Also ends if the data
-    /// directory turns out to be a copy of one that another running member uses.
+    /// Handles inputs and ticks until the member is stopped or removed. Also returns if this
+    /// member's data directory turns out to be a copy of another running member's.
     ///
     /// # Errors
     ///
@@ -262,8 +263,8 @@ impl<O: Outbox> Driver<O> {
                 removed_ids,
             } = work;
             let applying = (applied > 0).then(|| self.now().saturating_sub(now));
-            // An installed snapshot also counts as new state. It applies no entries, so detect it
-            // by `members` being set.
+            // Installing a snapshot changes the state without applying any log entries. It does set
+            // `members`, so check that too.
             let has_new_state = applied > 0 || members.is_some();
 
             if let Some(members) = members {
@@ -332,7 +333,7 @@ impl<O: Outbox> Driver<O> {
         now
     }
 
-    /// Encodes and writes a snapshot on a thread of its own. At most one is under way at a time.
+    /// Encodes and writes a snapshot on a new thread. Only one snapshot is written at a time.
     fn spawn_snapshot(&self, job: SnapshotJob) {
         let save = self.save.clone();
         let metrics = self.metrics.clone();
@@ -379,8 +380,9 @@ impl<O: Outbox> Driver<O> {
     }
 }
 
-/// Yields to the ready tasks of this thread, so that the peer links send their queued messages. Unlike
-/// [`yield_now`](tokio::task::yield_now), it does not poll the I/O driver.
+/// Yields to the ready tasks of this thread, so that the peer connections send their queued
+/// messages. Unlike [`yield_now`](tokio::task::yield_now), this function does not make tokio poll
+/// for I/O events.
 async fn run_others() {
     let mut is_first = true;
     std::future::poll_fn(|context| {
@@ -396,9 +398,12 @@ async fn run_others() {
 /// Collects `first` and further queued inputs, up to [`BATCH_MAX`]. Returns them with the current
 /// time.
 ///
-/// Reads the clock last, so that no input is dated before its arrival. Keys would otherwise expire
-/// early: a write's TTL would start too soon, and the leader's time in a heartbeat would set this
-/// member's cluster clock ahead.
+/// Reads the clock last, so that the time is not earlier than any input's arrival. An earlier time
+/// would make keys expire too soon, in two ways:
+///
+/// - A write's TTL would start before the write arrived.
+/// - A heartbeat would seem older than it is, so this member's cluster clock would run ahead of the
+///   leader's.
 fn take_batch(
     first: DriverInput,
     inputs: &mut UnboundedReceiver<DriverInput>,

@@ -1,4 +1,4 @@
-//! The trait through which the driver sends to other members.
+//! The trait through which the Raft event loop sends messages to other members.
 
 use crate::cluster::Member;
 use crate::consensus::message::Message;

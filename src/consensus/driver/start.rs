@@ -23,8 +23,8 @@ use crate::consensus::settings::Settings;
 use crate::store::Store;
 use crate::wal::{Disk, Wal};
 
-/// Maximum wait for the last WAL write at shutdown. Together with the leadership transfer, it must fit in the systemd unit's
-/// `TimeoutStopSec`.
+/// Maximum wait for the last WAL write at shutdown. This wait plus the time for the leadership
+/// transfer must fit in the systemd unit's `TimeoutStopSec`.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// A driver that is not running yet. Its input queue already exists, so that the transport and the HTTP endpoints can be
@@ -184,7 +184,7 @@ impl Running {
     ///
     /// # Errors
     ///
-    /// As [`Running::ended`], if the driver failed before.
+    /// The driver had already failed. See [`Running::ended`].
     pub async fn stop(&mut self) -> Result<End, DriverError> {
         self.send(DriverInput::Stop);
         self.ended().await

@@ -25,7 +25,7 @@ const SLICE: usize = 16;
 const SLICE_MAX: usize = 256;
 
 thread_local! {
-    /// This thread's wakeup queue, if it is a client thread.
+    /// This thread's wakeup queue. Set only on threads that serve clients.
     static LOCAL: OnceCell<Arc<Wakes>> = const { OnceCell::new() };
     /// The state of a running [`batch_wakeups`]: the kind of tasks being woken, and the threads to notify at the end.
     static BATCH: RefCell<Option<(Waiter, Vec<Arc<Wakes>>)>> = const { RefCell::new(None) };
@@ -38,8 +38,8 @@ pub(crate) enum Waiter {
     Request,
     /// A watch that waits for one event. Long polls are woken a few at a time.
     LongPoll,
-    /// A streaming watch. Streams are woken separately from long polls, because a stream's event
-    /// queue could overflow while it waited behind many long polls.
+    /// A streaming watch. Streams are woken separately from long polls. If a stream had to wait
+    /// behind many long polls, its event queue could overflow.
     Stream,
 }
 

@@ -30,20 +30,20 @@ const RECORD_BYTES_MAX: usize = 4 << 20;
 /// The interval between two checks for space on a full disk.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The idle time after which a witness record is appended to the WAL, to show that the entries
-/// before it were synced.
+/// The idle time after which the WAL thread writes a witness: a marker that proves that the
+/// preceding records were written completely.
 ///
-/// A commit index record shows the same. With the default heartbeat interval, that record is
-/// written before this delay ends, so no extra sync is needed for a witness.
+/// With the default heartbeat interval, the commit index is written before this delay ends. That
+/// write already includes a witness, so no extra sync is needed.
 const WITNESS_DELAY: Duration = Duration::from_millis(300);
 
 /// The receiver for the result of the WAL thread's final write, after the driver has ended.
 pub(crate) type WalClosed = oneshot::Receiver<Result<(), StorageError>>;
 
-/// The queue of WAL writes, from the driver to the thread.
+/// The queue of WAL writes, from the driver to the WAL thread.
 ///
-/// The channel is unbounded, but its sources are limited. Proposals and peer messages each hold a semaphore permit, and the
-/// raft crate limits the size of uncommitted entries.
+/// The channel is unbounded, but cannot grow without limit. Semaphores limit the pending proposals
+/// and peer messages, and the raft crate limits the size of uncommitted entries.
 pub(crate) type WalQueue = Sender<WalWrite>;
 
 /// Starts the WAL thread. It runs until the driver drops the queue, or until it reports [`DriverInput::DiskFailed`]. Writes
@@ -153,8 +153,8 @@ fn run<D: Disk>(
     }
 }
 
-/// Appends a WAL record which states that the preceding entries are synced. Does nothing if such a
-/// record already covers them, or if the disk is full.
+/// Appends a WAL record that marks the preceding entries as synced, so that later damage to them
+/// can be detected. Does nothing if they are already marked, or if the disk is full.
 fn write_witness<D: Disk>(wal: &mut Wal<D>) -> Result<(), StorageError> {
     match wal.write_witness() {
         Err(StorageError::Full { .. }) => Ok(()),
@@ -180,7 +180,7 @@ fn wait<D: Disk>(
     }
 }
 
-/// The recorder of metrics and slow-disk warnings for WAL writes.
+/// A monitor that records the metrics of WAL writes, and warns when the disk is slow.
 struct Meter {
     metrics: Arc<Metrics>,
     origin: Instant,

@@ -17,8 +17,9 @@ use crate::wal::Configuration;
 /// Maximum number of queued membership changes. Further changes are refused with [`Refusal::Busy`].
 const CHANGES_MAX: usize = 64;
 
-/// The maximum time for which the leader lets no other member stop while one member is being
-/// replaced. A replacement takes only seconds, so after this time it is assumed to be abandoned.
+/// The time after which the replacement of a member is assumed to be abandoned. A replacement
+/// normally takes only seconds. While it is in progress, the leader gives no other member
+/// permission to stop.
 const STOPPING_MAX: Duration = Duration::from_secs(20);
 
 /// The channel that receives the result of a membership change.
@@ -223,7 +224,7 @@ impl Changes {
         self.proposed.is_some() || self.waiting.is_empty()
     }
 
-    /// Records that `proposal` was proposed as the entry `index`.
+    /// Records that the membership change `proposal` was appended to the Raft log at `index`.
     pub(crate) fn set_proposed(&mut self, id: CommandId, proposal: Box<Proposal>, index: u64) {
         self.proposed = Some(Proposed {
             id,
@@ -233,9 +234,11 @@ impl Changes {
         });
     }
 
-    /// Records that the entry at `index` was applied, and responds to the proposed membership
-    /// change if its index has been reached. The change fails if `id` is not the proposal's command
-    /// ID, which means that the proposal was dropped or overwritten.
+    /// Completes the pending membership change once the log is applied up to the proposal's index.
+    /// `index` and `id` identify the entry that was just applied.
+    ///
+    /// If `id` is not the proposal's command ID, the proposal was dropped or overwritten, so the
+    /// change fails.
     pub(crate) fn set_applied(&mut self, index: u64, id: Option<CommandId>) {
         let Some(proposed) = self.proposed.take_if(|proposed| proposed.index <= index) else {
             return;
@@ -266,7 +269,7 @@ impl Changes {
     }
 }
 
-/// Returns whether a change is refused because too few members are known to be alive.
+/// Returns whether the cause of `refusal` is that too few members are known to be alive.
 fn depends_on_liveness(refusal: &Refusal) -> bool {
     matches!(
         refusal,

@@ -1,4 +1,5 @@
-//! Requests that wait for a commit, a read index, the disk or an event.
+//! Tracks the requests that wait for a Raft commit, a read-index response, a disk sync or a watch
+//! event.
 
 pub(super) mod member_changes;
 pub(super) mod reads;

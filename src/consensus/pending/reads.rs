@@ -1,9 +1,8 @@
 //! Linearizable reads, using Raft's ReadIndex.
 //!
 //! Reads that arrive together share one query to the leader, and several queries may be in flight.
-//! Even a late response confirms the reads of its own query and of all earlier queries. Each query
-//! has a unique ID (its context), so a response cannot confirm reads that arrived after the query
-//! was sent.
+//! A response carries the unique ID (the context) of its query. Unless that query has timed out,
+//! the response confirms its reads and those of all earlier queries, but no later reads.
 //!
 //! The leader batches its followers' queries with its own reads, and confirms them all with one
 //! round of heartbeats.
@@ -29,13 +28,13 @@ pub(crate) struct PendingReads {
     member: MemberId,
     timeout: Duration,
     retry_after: Duration,
-    /// The sequence number of the last read-index query, from which each query gets a unique
-    /// request id.
+    /// The sequence number of the last read-index query. It is incremented to give each query a
+    /// unique request id.
     queries: u64,
     /// The reads that wait for the next read-index query to be sent.
     waiting: Vec<PendingRead>,
-    /// The followers' read-index queries that this leader has yet to answer. One quorum check, made
-    /// for the leader's next query, serves them all.
+    /// The followers' read-index queries that this leader has yet to answer. They are batched with
+    /// the leader's own next query, so that one quorum check answers all of them.
     waiting_followers: Followers,
     /// The pending queries, oldest first; each is dropped after `timeout`.
     in_flight: VecDeque<ReadIndexQuery>,
@@ -175,8 +174,8 @@ impl PendingReads {
         followers
     }
 
-    /// Lets the pending reads proceed whose read index is at most `index`, the index up to which
-    /// the log is now applied.
+    /// Releases each pending read whose read index has been applied. `index` is the index of the
+    /// last applied log entry.
     pub(crate) fn release(&mut self, index: u64) {
         let released = self
             .confirmed

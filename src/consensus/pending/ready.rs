@@ -14,7 +14,7 @@ pub(crate) struct PendingReadies {
     pending: VecDeque<PendingReady>,
 }
 
-/// A `Ready` that is waiting for the WAL to be synced.
+/// A batch of work from the raft crate (a `Ready`) that is waiting for the WAL to be synced.
 pub(crate) struct PendingReady {
     /// The sequence number that the raft crate gave the `Ready`.
     pub(crate) number: u64,

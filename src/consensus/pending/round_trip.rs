@@ -16,7 +16,8 @@ const WINDOW: Duration = Duration::from_millis(500);
 /// are considered the bottleneck.
 const SATURATED_ROUND_TRIPS: u32 = 4;
 
-/// Maximum time for which a batch is delayed while the previous batch is unacknowledged.
+/// Maximum time for which new log entries or reads wait to be batched while the previous batch is
+/// in flight.
 pub(crate) const HOLD_MAX: Duration = Duration::from_millis(10);
 
 /// The minimum recent round-trip time to a quorum.

@@ -15,7 +15,7 @@ use crate::fleet::rollout::state::RecordUpdate;
 /// is not checked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
-    /// The value that the file must have.
+    /// The value that the key must currently have (`prevValue`).
     pub value: Option<Bytes>,
     /// The `modifiedIndex` that the file must have. As in etcd 0.4, 0 matches any index.
     pub index: Option<u64>,
@@ -43,7 +43,8 @@ pub enum Command {
         /// The node's time to live; `None` for no limit.
         ttl: Option<Duration>,
     },
-    /// Create a node whose name sorts after all earlier ones (`POST`).
+    /// Create a node with a generated name that sorts after the directory's earlier generated names
+    /// (`POST`).
     CreateInOrder {
         /// The parent directory of the new node. It is created if it is missing.
         directory: Path,
@@ -67,14 +68,15 @@ pub enum Command {
     /// Set the TTL of a node and keep its value (`refresh=true`). No event reaches watchers or the history.
     /// As in etcd 2.x, the store index and a file's `modifiedIndex` still increase.
     Refresh {
-        /// The key whose time to live is set.
+        /// The key or directory to refresh, which must exist and must not be the root.
         path: Path,
         /// The value or index that the node must have, if any.
         condition: Condition,
         /// The new time to live; none for no limit.
         ttl: Option<Duration>,
     },
-    /// Replace a file's value if the condition holds; with an empty condition, create the file if it is missing.
+    /// Replace a key's value if the condition holds. With an empty condition, a missing key is
+    /// created.
     CompareAndSwap {
         /// The key of the file to replace.
         path: Path,
@@ -110,8 +112,8 @@ pub enum Command {
         /// The wrapped write, such as a `Set` or a `Transaction`.
         command: Box<Command>,
     },
-    /// Apply a write only if the state under which it was authorized is unchanged. This keeps a
-    /// lagging member from allowing writes under outdated access rules.
+    /// Apply a write only if its authorization still holds; in particular, the access rules must be
+    /// unchanged. This keeps a lagging member from allowing writes under outdated rules.
     Checked {
         /// The authorization to recheck at apply time.
         check: Check,
@@ -165,8 +167,8 @@ pub struct Check {
     pub absent: Absent,
 }
 
-/// A precondition of an authorized write: the kind of node that must not exist at the key when the
-/// write is applied.
+/// The kind of node that a write must not find at its key, because the caller has no permission to
+/// change that kind. It is checked when the write is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absent {
     /// No restriction: the key may hold a value, be a directory or be missing.
@@ -205,8 +207,9 @@ impl Command {
         }
     }
 
-    /// Returns whether the command creates a key or changes a value. An alarm stops such commands, while deletes, expiry and
-    /// TTL refreshes continue.
+    /// Returns whether the command creates a key or changes a value. These commands are refused
+    /// while an alarm, such as for a full disk, blocks writes. Deletes, expiry and TTL refreshes
+    /// still work then.
     pub fn needs_space(&self) -> bool {
         match self {
             Self::Set { .. }
@@ -321,7 +324,8 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         change: HostChange,
     },
-    /// An update of the rollout and drain records that the leader has decided on, from cluster version 6 on.
+    /// The leader's decision on rollouts and drains, as an update of their records. Used from
+    /// cluster version 6 on.
     Decision {
         stamp: ClusterTime,
         id: Option<CommandId>,
@@ -333,7 +337,7 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         change: Box<crate::fleet::rollout::Change>,
     },
-    /// A command that sets the client URLs of a member that advertises more than one.
+    /// A command that sets a member's client URLs. Used for members that advertise several URLs.
     ClientUrls {
         stamp: ClusterTime,
         id: Option<CommandId>,

@@ -15,7 +15,6 @@ pub struct Error {
 }
 
 impl Error {
-    /// Creates an error about the key `path`, at the store's index `index`.
     pub(super) fn at(code: Code, path: &Path, index: u64) -> Self {
         Self {
             code,

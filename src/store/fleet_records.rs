@@ -20,7 +20,7 @@ pub(crate) enum FleetRecords {
 /// One host's hook in a rollout.
 #[derive(Clone, Copy)]
 pub(crate) struct RegisteredHook<'a> {
-    /// The keys that the hook follows in addition to the rollout's main key.
+    /// The keys that the hook watches, other than the key that identifies the rollout.
     pub(crate) keys: &'a [String],
     /// The keys that hold the hook's templates, formatted for display.
     pub(crate) source_keys: &'a [String],
@@ -107,9 +107,9 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the hosts that others may have to wait for, even without sharing a rollout. These
-    /// hosts are drained or not yet back in service, have a queued reboot, or run a service
-    /// instance.
+    /// Lists the hosts that can delay other hosts, even in rollouts that they take no part in. A
+    /// host is listed if it is drained, is not yet back in service, has a queued reboot, or runs a
+    /// service instance.
     pub(crate) fn list_awaited_hosts(&self) -> Vec<&String> {
         match self {
             Self::Legacy(records) => records
@@ -186,8 +186,8 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the additional keys (other than `group.key`) of each hook that has halted the rollout,
-    /// now or earlier.
+    /// Lists the keys that each hook that halted the rollout watches, apart from `group.key`.
+    /// Covers both the active halt and an ended halt that is still recorded.
     pub(crate) fn list_halt_keys(&self, group: &Group) -> Vec<String> {
         match self {
             Self::Legacy(records) => records
@@ -298,7 +298,8 @@ impl FleetQueue<'_> {
         }
     }
 
-    /// Returns the status of the host's hook in the rollout `group`. If `group` is `None`, returns the status of its reboot.
+    /// Returns the queue status of the host's hook in the rollout `group`. If `group` is `None`,
+    /// returns the queue status of the host's reboot.
     pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> QueueStatus {
         match self {
             Self::Legacy(queue) => queue.news(host, group),

@@ -9,7 +9,7 @@ use crate::access::ranges::Grants;
 
 /// A file or directory imported from etcd.
 pub(crate) struct LoadedNode<'a> {
-    /// The file's value; `None` for a directory.
+    /// The key's value; `None` for a directory.
     pub(crate) value: Option<&'a str>,
     pub(crate) created: u64,
     pub(crate) modified: u64,

@@ -332,8 +332,8 @@ impl Store {
             .is_some_and(tree::node::Node::is_directory)
     }
 
-    /// Returns a count of the v2 events. Unlike the store index, the count ignores TTL refreshes
-    /// and can differ between members.
+    /// Returns the number of v2 events that this member has recorded. Unlike the store index, the
+    /// number ignores TTL refreshes and can differ between members.
     pub(crate) fn event_counter(&self) -> u64 {
         self.history.pushed
     }

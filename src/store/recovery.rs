@@ -22,7 +22,8 @@ const REVISION_ROUNDED: u64 = 100_000_000_000_000;
 const REVISION_EPOCH: u64 = 1_735_689_600_000_000_000;
 
 /// The number of nanoseconds that count as one revision when a recovery derives the revision from
-/// the wall clock. At this rate, revisions reach [`REVISION_ROUNDED`] in the year 2088.
+/// the wall clock. At this rate, revisions stay small enough for Lua clients ([`REVISION_ROUNDED`])
+/// until the year 2088.
 const REVISION_NANOS: u64 = 1_000_000_000 / crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The highest value to which a recovery may raise the revision. Snapshots store revisions in 62
@@ -81,12 +82,14 @@ impl Store {
         choose_revision(current, self.read_wall_clock(), now.as_nanos())
     }
 
-    /// Returns the ID after which an empty audit log starts numbering its records.
+    /// Returns the ID after which an empty audit log starts numbering its records. It is 0 unless
+    /// the cluster was restored or recovered.
     ///
-    /// A backup from below cluster version 5 has no audit log, but its cluster may have started one
-    /// after the backup was taken. A restored cluster must not reuse the IDs of that log. A restore
-    /// sets the store index from the wall clock, so an ID derived from the index is high enough.
-    /// For a cluster that was never restored, the result is 0.
+    /// A backup from below cluster version 5 has no audit log. The original cluster may have
+    /// started a log later, though, and its IDs must not be reused.
+    ///
+    /// To skip those IDs, the result is derived from the store index, which a restore sets from the
+    /// wall clock.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
         (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
     }
@@ -100,7 +103,8 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// [`BumpError`]; the store is unchanged.
+    /// [`BumpError`]: the cluster version has no v3 API, or the revision would become too large.
+    /// The store is then unchanged.
     pub(crate) fn bump_revision(&mut self, count: u64) -> Result<(), BumpError> {
         if !self.has_v3() {
             return Err(BumpError::NoRevisions);
@@ -129,8 +133,9 @@ fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let (by_clock, limit) = if current < REVISION_ROUNDED {
         (read_clock(now), REVISION_ROUNDED)
     } else {
-        // A revision this high may come from an older release, which used the Unix time in
-        // microseconds. Use the same formula, so that the new revision is higher still.
+        // A revision this high may come from a recovery by an older release, which set the revision
+        // to the Unix time in microseconds. Use the same formula, so that the revision still
+        // increases.
         (now / 1000, u64::MAX)
     };
 

@@ -12,8 +12,9 @@ impl Store {
         Subject { caller, host }
     }
 
-    /// Returns the name that `${host}` expands to if `caller` is an enrolled host. Returns `None` for a user, even one
-    /// that is named like a host.
+    /// Returns the name that `${host}` expands to if `caller` is an enrolled host. Returns `None`
+    /// for a user, even one with the same name as a host. Always returns `None` below cluster
+    /// version 5.
     pub(super) fn find_host_name(&self, caller: &Principal) -> Option<&str> {
         let Principal::Host(host) = caller else {
             return None;
@@ -22,8 +23,9 @@ impl Store {
         (self.version >= ClusterVersion::V5).then_some(name)
     }
 
-    /// Checks any `${host}` in a key range. The cluster version must support the variable, and the
-    /// range must not give a host named `w1` the keys of `w10`.
+    /// Validates the use of `${host}` in a role's key range. The cluster version must support the
+    /// variable, and the ranges of different hosts must not overlap. For example, the prefix
+    /// `/web/${host}` is refused, because it would give `w1` the keys of `w10`.
     pub(crate) fn check_range(&self, range: &KeyRange) -> Result<(), Refusal> {
         if !range.mentions_host() {
             Ok(())

@@ -31,7 +31,7 @@ pub struct Comparison {
     pub test: Test,
 }
 
-/// The predicate of a comparison.
+/// A condition that a transaction tests on one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Test {
     /// The key has exactly this value. A directory never matches.
@@ -65,7 +65,7 @@ pub enum Operation {
         /// The node's time to live; `None` for no limit.
         ttl: Option<Duration>,
     },
-    /// Remove a file. Removing a directory requires `directory` or `recursive`.
+    /// Remove a key. If the key is a directory, `directory` or `recursive` must be set.
     Delete {
         /// The key to remove. The transaction fails if the key does not exist.
         path: Path,

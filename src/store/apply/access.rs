@@ -8,7 +8,8 @@ use crate::access::{Change, GUEST, Permissions, ROOT, Refusal};
 use crate::cluster::ClusterVersion;
 
 impl Store {
-    /// Changes users or roles. The returned event is only a response: it is not published, and the index does not advance.
+    /// Changes users or roles. The returned event serves only as the response to the client.
+    /// Watchers do not receive it, and the store index does not advance.
     pub(super) fn change_access(&mut self, change: &Change) -> Result<Event, Error> {
         let changed = if self.version >= ClusterVersion::V5 {
             self.change_rules_and_ranges(change)
@@ -39,9 +40,9 @@ impl Store {
         };
 
         let mut changed = self.clone();
-        // If the role's v2 paths already reflect the change, update only its v3 ranges. This lets
-        // an operator repeat a change to repair a role from release 0.2.0, which updated only the
-        // paths.
+        // If the role's v2 paths already reflect the change, update only its v3 ranges. Release
+        // 0.2.0 did not update the v3 ranges, so this lets an operator repair a role by repeating
+        // the change.
         let created = !self.access.has_paths_of(change) && changed.change_rules(change)?;
         (changed.set_permissions(role, ranges)).map_err(|_| Refusal::TooMany)?;
         *self = changed;

@@ -54,7 +54,8 @@ impl Store {
         let path = Path::parse(&renewal.key).ok()?;
         let node = self.tree.get(&path)?;
 
-        // Renew only keys that already have a TTL. Giving a TTL to a permanent key would need a record in the audit log.
+        // Renew only keys that already have a TTL. Giving a TTL to a permanent key is a change that
+        // the audit log must record, and renewals are not recorded.
         let is_announced = !node.is_directory() && node.deadline.is_some();
         if !is_announced || node.modified != renewal.index || reserved::is_internal(&path) {
             return None;

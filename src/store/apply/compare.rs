@@ -12,7 +12,8 @@ use crate::store::state::counters::Counter;
 use crate::store::tree::node::Node;
 
 impl Store {
-    /// Replaces the value of a file if the condition matches. An empty condition also matches a missing file.
+    /// Replaces the value of the key at `path` if the key matches `condition`. With an empty
+    /// condition, a missing key is created.
     pub(super) fn compare_and_swap(
         &mut self,
         path: &Path,

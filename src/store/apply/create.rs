@@ -86,9 +86,10 @@ impl Store {
         })
     }
 
-    /// Returns an unused path for the next in-order key (`POST`) of `directory`. The name is
-    /// normally the next store index. A higher number may be needed if a client has chosen such
-    /// names itself, or if the directory was copied from another cluster.
+    /// Returns an unused path for the next in-order key (`POST`) of `directory`.
+    ///
+    /// The key's name is normally the next store index. A higher number may be needed if a client
+    /// has created numbered keys itself, or if the directory was copied from another cluster.
     fn next_in_order(&self, directory: &Path) -> Result<Path, Error> {
         let path = |number| {
             let path = directory.child(&name_in_order(number));
@@ -99,8 +100,9 @@ impl Store {
             })
         };
 
-        // In-order keys have numbers as names. If the highest number exceeds the store index, as in
-        // an imported queue, count on from that number so that the new key sorts last.
+        // An in-order key is normally named after the store index. The directory may already hold a
+        // higher number, as in an imported queue. In that case, continue from that number, so that
+        // the new key sorts last.
         if self.version >= ClusterVersion::V2
             && let Some(last) = self.last_in_order(directory)
             && (self.index..u64::MAX).contains(&last)
@@ -144,8 +146,8 @@ impl Store {
             .as_ref()
             .is_err_and(|error| error.code == Code::NotDirectory)
         {
-            // As in etcd 0.4, an attempt to create a key below a file counts as both a failed set
-            // and a failed create.
+            // As in etcd 0.4, an attempt to create a key below a non-directory key counts as both a
+            // failed set and a failed create.
             self.counters.count(Counter::SetsFail);
         }
         self.counters

@@ -13,7 +13,7 @@ impl Store {
         recursive: bool,
     ) -> Result<Event, Error> {
         if path.is_root() {
-            // Return without counting the failure, as etcd 0.4 does.
+            // Leave this failure out of the `DeleteFail` statistic, to match etcd 0.4.
             return Err(self.error(Code::RootReadOnly, path));
         }
 

@@ -79,7 +79,7 @@ impl Store {
         member: &Member,
         events: &mut Vec<Arc<Event>>,
     ) -> Result<Event, Error> {
-        // Validate the name first, so that an invalid one changes nothing.
+        // Validate the new member's name first, so that an invalid name leaves the store unchanged.
         self.member_key(&member.name)?;
 
         self.applied.close(old);

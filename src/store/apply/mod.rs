@@ -81,8 +81,12 @@ impl Store {
         }
     }
 
-    /// Executes a command, after checking the caller's permissions, writes to reserved keys, the
-    /// idempotency cache and active alarms.
+    /// Executes a command, unless one of these applies:
+    ///
+    /// - Its authorization is no longer valid.
+    /// - It would write a reserved key.
+    /// - Its idempotency key has already been used.
+    /// - An active alarm blocks it.
     pub(super) fn apply_command(
         &mut self,
         mut command: &Command,
@@ -223,9 +227,9 @@ impl Store {
         self.applied.contains(id)
     }
 
-    /// Returns whether the authorization that `command` got before it was proposed is still valid.
-    /// The access rules must be unchanged, and the precondition `check.absent` must hold, such as
-    /// that the key is not a directory.
+    /// Returns whether `command`, which was authorized before it was proposed, is still authorized.
+    /// The access rules must be unchanged, and the key must not hold the kind of node that
+    /// `check.absent` forbids.
     fn still_allows(&self, check: Check, command: &Command) -> bool {
         let node = || command.path().and_then(|path| self.tree.get(path));
         let is_absent = match check.absent {

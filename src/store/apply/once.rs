@@ -9,7 +9,8 @@ use crate::store::encoding::hash;
 use crate::store::state::idempotency::AnsweredRequest;
 
 impl Store {
-    /// Returns whether `command` repeats a request that was applied, and whose response is no longer kept.
+    /// Returns whether `command` is a retry of an applied request whose cached response has been
+    /// evicted.
     pub(crate) fn has_evicted_response(&self, command: &Command) -> bool {
         if let Command::Checked { command, .. } = command {
             return self.has_evicted_response(command);

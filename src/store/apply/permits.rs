@@ -48,8 +48,8 @@ impl Store {
         self.permits.origin == Origin::Etcd3Forming
     }
 
-    /// Returns the initial members that are meant to be voters but do not vote yet. They are counted in the cluster's
-    /// size when deciding whether there is a quorum to serve clients.
+    /// Returns the initial members that are meant to be voters but do not vote yet. To serve
+    /// clients, the cluster needs a majority of all voters, counting these missing ones.
     pub(crate) fn missing_voters(&self) -> impl Iterator<Item = MemberId> {
         let are_initial = self.is_forming() || self.permits.origin == Origin::Etcd3Incomplete;
         let voters = self
@@ -80,7 +80,7 @@ impl Store {
         self.permits.by_id.get(&id)
     }
 
-    /// Returns all join permits, ordered by member id.
+    /// Returns all join permits (member IDs reserved for joining hosts), ordered by member ID.
     pub(crate) fn join_permits(&self) -> impl Iterator<Item = &Permit> {
         self.permits.by_id.values()
     }
@@ -145,8 +145,8 @@ impl Store {
         }
     }
 
-    /// Ends the cluster's forming phase once a majority of its initial voters has joined. Only
-    /// clusters started from etcd 3's options or data have this phase.
+    /// Marks the cluster as formed once a majority of its initial voters has joined. Applies only
+    /// to a cluster that was started from etcd 3's options or data.
     fn update_origin(&mut self) {
         let is_voter = |id| self.permit(id).is_none() && !self.stays_learner(id);
         let joined = self.members().filter(|member| is_voter(member.id)).count();

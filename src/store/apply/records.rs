@@ -14,7 +14,8 @@ use crate::store::{Action, Code, Error, Event, FleetDecision, FleetRecords, Path
 const INSTANCES_MAX: usize = 10_000;
 
 impl Store {
-    /// Lists the rollouts and drains. From cluster version 5 on, the list includes what hosts are waiting for.
+    /// Lists the rollouts and drains. From cluster version 5 on, also says why each waiting host is
+    /// blocked.
     pub(crate) fn list_records(&self) -> Overview {
         let list_announced = |directory: &str| self.list_announced(directory);
         match &self.records {
@@ -52,8 +53,10 @@ impl Store {
     }
 
     /// Applies `change` to a copy of the rollout and drain records. Returns the copy, and whether
-    /// the change was accepted. Always fails from cluster version 6 on, where only the leader
-    /// decides such changes.
+    /// the change was accepted.
+    ///
+    /// Always fails from cluster version 6 on, because the leader's coordinator then decides these
+    /// changes instead of the store.
     pub(crate) fn try_record_change(&self, change: &Change) -> Result<(Records, Verdict), Refusal> {
         self.check_records()?;
         let mut records = self.records.legacy().ok_or(Refusal::Unsupported)?.clone();
@@ -149,8 +152,8 @@ impl Store {
             && self.has_coordinator()
             && decision.update.revision == self.records.revision();
 
-        // Run the automatic undo only after the other checks have passed. It changes keys, so the
-        // update of the rollout records must not fail afterwards.
+        // Run the automatic undo only after the other checks have passed. Once the undo has changed
+        // keys, the update of the rollout records must not fail.
         if is_current
             && has_announcements
             && decision
@@ -164,9 +167,9 @@ impl Store {
         Err(self.refuse_record_entry())
     }
 
-    /// Applies a change to the rollout and drain records, without advancing the store index.
-    /// Returns `Ok` if the change was accepted. Neither the event nor the error carries any
-    /// details.
+    /// Applies a change to the rollout and drain records, without advancing the store index. The
+    /// result shows only whether the change was accepted: the returned `Event` or `Error` is a
+    /// placeholder.
     pub(super) fn apply_record_change(&mut self, change: &Change) -> Result<Event, Error> {
         if let Ok((records, verdict)) = self.try_record_change(change) {
             self.records = FleetRecords::Legacy(records);

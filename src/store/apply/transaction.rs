@@ -15,7 +15,8 @@ const RESULTS_BYTES_MAX: usize = 32 << 20;
 const REMOVED_MAX: usize = 1_000;
 
 impl Store {
-    /// Applies a transaction to a clone, which replaces this store only if all operations succeed.
+    /// Applies a transaction atomically. It runs on a clone of the store, and the clone replaces
+    /// `self` only if all operations succeed.
     pub(super) fn transact(
         &mut self,
         transaction: &Transaction,

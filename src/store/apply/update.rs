@@ -92,8 +92,8 @@ impl Store {
         self.change(action, path, node, value, ttl)
     }
 
-    /// Stores `node` at `path` with a new value and TTL. A directory keeps its modifiedIndex, although the event shows the
-    /// new index.
+    /// Stores `node` at `path` with a new value and TTL. For a directory, the stored
+    /// `modifiedIndex` stays unchanged, and only the returned event shows the new index.
     pub(super) fn change(
         &mut self,
         action: Action,

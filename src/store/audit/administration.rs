@@ -26,7 +26,8 @@ impl AdminAction {
         }
     }
 
-    /// Marks the action as routine, which means that it does not require root.
+    /// Marks the action as one that does not require root. The audit log files such actions under
+    /// `RecordClass::Routine`.
     pub(super) fn into_routine(self) -> Self {
         Self {
             is_routine: true,

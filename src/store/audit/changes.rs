@@ -114,9 +114,9 @@ impl Store {
         let author = undone.undo_as.ok_or(ChangeRefusal::UndoDenied(id))?;
         let request = UndoRequest {
             id,
-            // Allow the undo to remove all keys of a prefix. This is safe, because the prefix was
-            // empty before the change, and hosts that have not applied the change still run that
-            // way.
+            // Allow the undo to remove all keys of a prefix. This is safe, because it restores the
+            // state before the change. Hosts that have not applied the change are still running
+            // without those keys.
             force: true,
             message: String::from("automatic undo after a failure"),
         };

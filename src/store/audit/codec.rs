@@ -1,4 +1,4 @@
-//! The binary encodings of authors, history commands and audit records.
+//! The binary encodings of audit records, of their authors, and of commands such as apply and undo.
 
 use std::collections::BTreeSet;
 

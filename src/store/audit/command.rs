@@ -3,11 +3,11 @@
 use crate::access::Principal;
 use crate::fleet::history::{ApplyRequest, TrackedPrefix, UndoRequest};
 
-/// A Raft log command that writes the keys of `etcdctl apply`, undoes a change, or sets which
-/// prefixes the history tracks.
+/// A Raft log command for `etcdctl apply`, for undoing a change, or for choosing which prefixes the
+/// history tracks.
 ///
-/// The store recomputes the command's key changes and rechecks its permissions when it executes the
-/// log entry.
+/// When the store executes the command, it recomputes which keys change, and rechecks the caller's
+/// permissions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HistoryCommand {
     /// The idempotency token. It is unique to a request, and stays the same when the request is

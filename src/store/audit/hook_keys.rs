@@ -11,7 +11,7 @@ use crate::fleet::history::{APPLY_BYTES_MAX, ChangeRefusal};
 use crate::fleet::hook_keys::{Distrust, HookKey, HookKeys, HookPrefixes};
 use crate::store::Store;
 
-/// Maximum number of keys and directories below all hook prefixes of one host.
+/// Maximum total number of keys and directories below one host's `hooks-from` prefixes.
 const LISTED_MAX: usize = 4096;
 
 impl Store {

@@ -20,9 +20,9 @@ impl AuditLog {
             let head = hash::bytes(&encode_head(self));
             let records = hash::numbers([head, keys, administration, routine]);
 
-            // Leave `proofs` out of the hash while it is empty, so that the hash matches that of
-            // cluster version 5, which lacks the field. `proofs` records which values have an
-            // authenticated author.
+            // `proofs` records which values have an authenticated author. Hash it only if it is not
+            // empty, so that the hash stays the same as at cluster version 5, which lacks the
+            // field.
             match self.proofs.each_ref().map(Proofs::hash) {
                 [None, None] => records,
                 [v2, v3] => hash::numbers([records, v2.unwrap_or(0), v3.unwrap_or(0)]),

@@ -54,8 +54,8 @@ impl StoredKey {
     }
 }
 
-/// Returns the diff between two versions of a key, or `None` if their values are equal. In that
-/// comparison, a version with a TTL or a lease counts as a missing key.
+/// Returns the diff between two versions of a key, or `None` if their values are equal. The
+/// equality test treats a version with a TTL or a lease as if the key did not exist.
 pub(super) fn compare(
     key: ByteString,
     before: Option<StoredKey>,

@@ -20,8 +20,8 @@ use crate::store::{CommandId, Store};
 /// Maximum number of records kept per [`RecordClass`].
 pub(super) const RECORDS_MAX: usize = 10_000;
 
-/// Maximum number of prefixes per keyspace whose changes are recorded in the history. Also the
-/// maximum number of entries in `KnownPrefixes::owners`.
+/// Maximum number of prefixes that the history tracks in each keyspace. Also limits the number of
+/// prefixes for which the last applied keys file is remembered.
 pub(super) const PREFIXES_MAX: usize = 4096;
 
 /// Number of recent commands whose results are kept, so that a retried command is not applied
@@ -54,7 +54,8 @@ pub(super) struct KnownPrefixes {
     pub(super) secret: PrefixSet,
 }
 
-/// The state that only a [`HistoryCommand`](super::HistoryCommand) changes.
+/// The audit log's prefix settings and cached command results. Only a
+/// [`HistoryCommand`](super::HistoryCommand) changes them.
 #[derive(Clone, Default)]
 pub(super) struct AuditHead {
     /// The per-prefix settings of each keyspace, indexed by [`Api`].
@@ -68,7 +69,8 @@ pub(super) struct AuditHead {
 pub(in crate::store) struct AuditLog {
     pub(super) last_id: u64,
     pub(super) head: Arc<AuditHead>,
-    /// The record queues, indexed by [`RecordClass`].
+    /// The audit records, with one queue per [`RecordClass`]. Each queue has its own retention
+    /// limits.
     pub(super) queues: Arc<[RecordQueue; 3]>,
     /// The keys whose values were written by an authenticated caller, indexed by [`Api`].
     pub(super) proofs: [Proofs; 2],
@@ -173,8 +175,8 @@ impl KnownPrefixes {
         (modified <= owner.index).then_some(owner.file.as_str())
     }
 
-    /// Records which `etcdctl apply` file manages the keys below `prefixes`. If more than
-    /// [`PREFIXES_MAX`] prefixes then have an owner, drops the oldest entries.
+    /// Records that the keys file `owner` manages the keys below `prefixes`. Owners are remembered
+    /// for at most [`PREFIXES_MAX`] prefixes, and the oldest are dropped first.
     pub(super) fn set_owner(&mut self, prefixes: &[String], owner: &PrefixOwner) {
         for prefix in prefixes {
             self.remove_owners(prefix);

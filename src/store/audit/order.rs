@@ -36,7 +36,7 @@ impl Store {
         (results.find(|(known, _)| *known == token)).map(|(_, result)| result.clone())
     }
 
-    /// Fails if a command would be refused now.
+    /// Checks whether the store would accept `command` now, without executing it.
     pub(crate) fn check_order(&self, command: &HistoryCommand) -> Result<(), ChangeRefusal> {
         self.plan_order(command).map(drop)
     }
@@ -118,8 +118,9 @@ impl Store {
         self.audit.keep_result(command.token, result);
     }
 
-    /// Writes the keys of a planned change. Also saves the state from before the write in `record`:
-    /// the index or revision, and which values had been written by an authenticated user.
+    /// Writes the keys of the change that `record` plans. Before writing, stores two facts in
+    /// `record`: the current index or revision, and which of the old values were written by an
+    /// authenticated user.
     pub(super) fn write_keys(
         &mut self,
         record: &mut AuditRecord,

@@ -19,7 +19,7 @@ use crate::store::tree::reserved;
 use crate::store::{Path, Store};
 
 /// The maximum number of keys and directories that one `apply` or `undo` may compare or restore.
-/// The work is limited because it delays Raft heartbeats.
+/// The limit keeps a large change from delaying Raft heartbeats for too long.
 const COMPARED_MAX: usize = 50_000;
 
 /// Maximum number of hook definition prefixes that one `etcdctl apply` may list. It bounds the
@@ -115,11 +115,11 @@ impl Store {
         })
     }
 
-    /// Plans a write that leaves a hook definition unchanged, but records `caller` as its
-    /// authenticated author. Hosts trust a hook from a key only if it has such an author.
+    /// Plans to rewrite a hook definition with its current value, in order to record `caller` as
+    /// the author. Hosts run a hook from a key only if the key has an authenticated author.
     ///
-    /// Returns `None` if `key` defines no hook, if it already has an authenticated author, or if
-    /// `caller` does not qualify as one.
+    /// Returns `None` if `key` defines no hook or already has an authenticated author. Also returns
+    /// `None` if `caller` does not count as authenticated.
     fn plan_rewrite(
         &self,
         caller: &Principal,
@@ -164,8 +164,9 @@ impl Store {
                     // The undo would remove this key, but the key has gained a TTL or a lease since
                     // it was created. Report that as a conflict.
                     None if diff.before.is_none() => changed.push(diff.key),
-                    // The change being undone rewrote the same value, only to record an
-                    // authenticated author for it. Write the value once more to clear that record.
+                    // The original change rewrote the key with the same value, just to mark the
+                    // value as having an authenticated author. Undo that by writing the value
+                    // again, which clears the mark.
                     None if diff.is_rewrite() => keys.push(diff),
                     None => {}
                 }

@@ -117,8 +117,8 @@ impl Store {
 
                 if record.undoes.is_some() {
                     // An undo restores an earlier value, so keep searching for the record that
-                    // wrote that value. In case none is found, default to the keys file that owns
-                    // the prefix.
+                    // wrote that value. Until that record is found, attribute the key to the keys
+                    // file that owns its prefix.
                     let file = known.find_file(&key.to_text(), 0);
                     owners.extend(file.map(|file| (key.clone(), file.to_owned())));
                 } else {

@@ -20,7 +20,8 @@ use crate::fleet::history::ByteString;
 use crate::store::Store;
 use crate::store::encoding::hash;
 
-/// The keys of one keyspace that an authenticated caller wrote, each with the index or revision of that write.
+/// The keys whose values were written by an authenticated caller, each with the index or revision
+/// of that write. Each keyspace has its own set.
 #[derive(Clone, Default)]
 pub(super) struct Proofs {
     versions: OrdMap<Bytes, u64>,
@@ -39,8 +40,8 @@ pub(super) struct WrittenKey {
 /// ordinary writes, not to `apply` or `undo`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Authorship {
-    /// The caller counts as the author of none of the values, because the write skipped access
-    /// control. A command that a member issues itself is an example.
+    /// No value is attributed to the caller. Used for writes that skip access control, such as a
+    /// member's own commands.
     None,
     /// The caller is the author only of the values that the write changes. For example, refreshing
     /// a key's TTL does not make the caller the author of a value that it may never have seen.
@@ -75,7 +76,8 @@ impl Proofs {
 }
 
 impl Store {
-    /// Returns whether `stored`, a version of `key`, has no TTL or lease and is known to have an authenticated author.
+    /// Returns whether the version `stored` of `key` is known to have been written by an
+    /// authenticated author. Always returns false for a version with a TTL or a lease.
     pub(super) fn is_proven(&self, api: Api, key: &[u8], stored: &StoredKey) -> bool {
         let proven = self.audit.proofs[api as usize].versions.get(key);
         !stored.is_temporary && proven == Some(&stored.modified)
@@ -159,8 +161,8 @@ impl Store {
         proven_before
     }
 
-    /// Removes the proofs of keys that have since been overwritten or deleted. Only keys outside
-    /// the audit log's tracked prefixes are examined.
+    /// Forgets that a key had an authenticated author if the key has since been overwritten or
+    /// deleted. Examines only keys outside the prefixes that the audit log tracks.
     pub(super) fn drop_stale_proofs(&mut self, api: Api) {
         let proofs = self.audit.proofs[api as usize].clone();
 

@@ -1,4 +1,5 @@
-//! Reading audit records: filtered by a caller's permissions, or summarized for the leader's log output.
+//! Reads audit records, either filtered by a caller's permissions or summarized for the leader's
+//! log output.
 
 use jiff::Timestamp;
 
@@ -29,10 +30,11 @@ pub(crate) struct LoggedChange {
 }
 
 impl Store {
-    /// Returns the records that a query selects, reduced to the keys that the caller may read now.
+    /// Returns the audit records that match `query`, omitting the keys that the caller may not read
+    /// now. Takes time linear in the size of the whole history.
     ///
-    /// `hides_v2` means that the v2 API is disabled for this request. V2 keys are then shown only to root, who can read
-    /// them in a backup anyway. The cost is linear in the size of the whole history.
+    /// `hides_v2` means that the v2 API is disabled for this request. V2 keys are then shown only
+    /// to root, who can read them in a backup anyway.
     pub(crate) fn read_history(
         &self,
         caller: &Principal,

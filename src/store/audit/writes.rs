@@ -27,9 +27,9 @@ impl Store {
     fn reaches_tracked_path(&self, mut command: &Command) -> bool {
         let tracked = self.audit.tracked(Api::V2);
         let is_within = |path: &Path| tracked.find(path.text().as_bytes()).is_some();
-        // Use a plain byte-prefix test, although it treats `/a` as an ancestor of the tracked
-        // prefix `/ab`. A false match is harmless: the log entry merely carries an author that is
-        // not needed.
+        // Check whether `path` is inside a tracked prefix, or is an ancestor of one. The ancestor
+        // test compares bytes, so it wrongly treats `/a` as an ancestor of `/ab`. That is harmless:
+        // the write's author is then stored in the Raft log unnecessarily.
         let overlaps = |path: &Path| {
             let key = path.text().as_bytes();
             is_within(path)
@@ -57,14 +57,15 @@ impl Store {
         match command.path() {
             Some(path) if reaches_below => overlaps(path),
             Some(path) => is_within(path),
-            // Count `Expire` although the history ignores keys with a TTL, because an expiring
-            // directory also removes the permanent keys inside it.
+            // Assume that `Expire` may change tracked keys. Keys with a TTL are not tracked, but an
+            // expiring directory also removes the permanent keys inside it.
             None => matches!(command, Command::Expire),
         }
     }
 
     /// Returns whether a v3 operation may change a key that the history tracks. The history ignores
-    /// leased keys, so the key must exist without a lease either before or after the operation.
+    /// leased keys, so a key counts only if it exists without a lease before or after the
+    /// operation.
     #[inline]
     pub(crate) fn is_tracked_operation(&self, operation: &Operation) -> bool {
         !self.audit.tracked(Api::V3).is_empty()
@@ -100,8 +101,8 @@ impl Store {
         }
     }
 
-    /// Applies a v2 command that may change a key that the audit log tracks, and records the
-    /// changes in that log.
+    /// Applies a v2 command, and records its changes in the audit log. Used for commands that may
+    /// change an audited key.
     #[inline(never)]
     pub(in crate::store) fn apply_tracked_command(
         &mut self,
@@ -114,9 +115,9 @@ impl Store {
             return Err(self.rules_changed_error());
         }
 
-        // Save the old state, so that the audit record can show what changed. For a single key,
-        // save only its node. The tree is copy-on-write, so holding a clone of it would slow down
-        // the write.
+        // Save the old state, so that the audit record can show what changed. If the command
+        // affects a single key, save only that key's node. Holding a clone of the whole
+        // copy-on-write tree would force the write to copy parts of the tree.
         let old_node = command.path().and_then(|path| self.tree.get(path)).cloned();
         let is_single =
             command.path().is_some() && !old_node.as_ref().is_some_and(|node| node.is_directory());

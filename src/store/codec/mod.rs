@@ -42,8 +42,8 @@ use renewal_codec::decode_key_renewals;
 pub(crate) use renewal_codec::encode_key_renewals;
 use transaction_codec::{put_transaction, transaction};
 
-/// Maximum size of a log entry's header in bytes: timestamp, presence flag, member id and sequence
-/// number.
+/// Maximum size of a log entry's header in bytes. The header holds a timestamp, a flag that says
+/// whether a command id follows, and that id (a member id and a sequence number).
 const HEAD_BYTES_MAX: usize = 8 + 1 + 8 + 8;
 
 /// Encodes a command as the body of a log entry, without a timestamp or id.
@@ -188,9 +188,9 @@ pub(crate) fn is_forwardable(body: &[u8]) -> bool {
         [kind::SET_CLIENT_URLS, fields @ ..] => decode_client_urls(fields).is_ok(),
         [kind::CHANGE_HOSTS, fields @ ..] => decode_host_change(fields).is_ok(),
         [kind::CHANGE_RECORDS, fields @ ..] => decode_record_change(fields).is_ok(),
-        // Accept a rollout decision, although only leaders create them: a deposed leader forwards
-        // its pending writes to the new leader. This is safe, because the store rejects a decision
-        // from an earlier Raft term.
+        // Accept a rollout decision, although only a leader creates one. A deposed leader may
+        // forward a decision among its other pending writes. That is harmless, because the store
+        // rejects a decision from an earlier Raft term.
         [kind::STORE_DECISION, fields @ ..] => decode_decision(fields).is_ok(),
         [kind::RENEW_KEYS, fields @ ..] => decode_key_renewals(fields).is_ok(),
         [kind::RENEW_LEASES, fields @ ..] => mvcc::Renewals::decode(fields).is_ok(),

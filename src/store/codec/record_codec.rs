@@ -45,8 +45,8 @@ mod kind {
 
 /// The format number for rollout and drain records that use fields added in cluster version 5.
 ///
-/// It is written after a zero byte. Format 1 always starts with a nonzero revision, so the first
-/// byte tells the formats apart.
+/// Records in this format start with a zero byte, followed by this number. Records in format 1
+/// start with a nonzero revision, so the first byte tells the formats apart.
 const FORMAT: u8 = 2;
 
 // Do not reorder these lists: each enum variant is encoded as its position in its list.
@@ -254,7 +254,8 @@ pub(crate) fn put_records(out: &mut Vec<u8>, records: &Records) {
     }
 }
 
-/// Decodes the rollout and drain records written by `put_records`, in either format.
+/// Decodes the rollout and drain records written by `put_records`, with or without the fields that
+/// were added in cluster version 5.
 pub(crate) fn records(reader: &mut Reader<'_>) -> Result<Records, Malformed> {
     let first = reader.number()?;
     let has_additions = first == 0;

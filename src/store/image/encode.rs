@@ -86,8 +86,8 @@ pub(super) fn encode_request(request: &AnsweredRequest) -> Vec<u8> {
     out
 }
 
-/// Returns the records of the header, the idempotency cache and the v2 tree, which are identical on
-/// all members.
+/// Returns the snapshot records for the header, the idempotency cache and the v2 tree. These
+/// records are identical on all members.
 fn replicated(store: &Store) -> impl Iterator<Item = Record<'_>> + Send {
     let nodes = store.tree.nodes().iter();
     let requests = store.idempotency.requests().map(Record::Request);

@@ -92,7 +92,7 @@ pub(super) fn put_receipt(out: &mut Vec<u8>, receipt: &Receipt) {
     }
 }
 
-/// Decodes a receipt written by `put_receipt`.
+/// Decodes the record of a used idempotency key, as written by `put_receipt`.
 pub(super) fn receipt(reader: &mut Reader<'_>) -> Result<Receipt, Malformed> {
     Ok(Receipt {
         key: [reader.fixed()?, reader.fixed()?],

@@ -60,7 +60,8 @@ impl Store {
         let keyspace = &self.v3.keyspace;
         let leases = &self.v3.leases;
 
-        // Ignore leases while the cluster is forming, because nobody can renew them yet. The first v3 entry restarts their TTLs.
+        // Do not expire leases while the cluster is still waiting for its initial voters, because
+        // clients cannot renew leases yet. The first v3 log entry will restart all lease TTLs.
         let has_leases = leases.count() > 0 && !self.is_forming();
         let has_lease_work = has_leases && (leases.term != term || leases.first_due(now).is_some());
         has_lease_work

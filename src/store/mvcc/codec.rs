@@ -71,7 +71,7 @@ pub(crate) fn encode_for(caller: &Principal, operation: &Operation) -> Bytes {
     body.into()
 }
 
-/// Decodes the body of a command. Trailing bytes are an error.
+/// Decodes a v3 operation and its caller from the body of a log entry. Trailing bytes are an error.
 pub(in crate::store) fn decode(mut reader: Reader<'_>) -> Result<Submission, Malformed> {
     reader.byte()?;
     let caller = caller(&mut reader)?;

@@ -48,9 +48,10 @@ pub enum Operation {
         member: MemberId,
         url: Option<String>,
     },
-    /// Expires leases and frees compacted versions. Below cluster version 4, also compacts
-    /// automatically. Each of these tasks does a limited amount of work per operation. Only the
-    /// leader proposes this operation.
+    /// Expires leases, and frees the memory of compacted key versions. Below cluster version 4,
+    /// also runs the automatic compaction.
+    ///
+    /// One `Maintain` does only a limited amount of each task. Only the leader proposes it.
     Maintain,
 }
 
@@ -131,7 +132,7 @@ pub enum Operand {
 #[derive(Clone, Debug)]
 pub enum Reply {
     Kv(OpResult),
-    /// The TTL of the lease that was granted or renewed.
+    /// The TTL, in seconds, of the lease that was granted or renewed.
     Ttl(i64),
     Done,
 }

@@ -1,7 +1,13 @@
-//! The encoding of the v3 state in a snapshot image, and the state's hash.
+//! Encodes the v3 state for a snapshot, and computes the state's hash.
 //!
-//! The image has a header, then the leases, then the key versions that predate the change history, and then the changes in
-//! revision order. Inserting the versions in this order rebuilds the same keyspace.
+//! The encoding has four parts:
+//!
+//! 1. A header.
+//! 2. The leases.
+//! 3. The key versions that are older than the change history.
+//! 4. The change history, in revision order.
+//!
+//! Inserting the key versions in this order rebuilds the same keyspace.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -148,7 +154,6 @@ impl State {
 }
 
 impl Record<'_> {
-    /// Appends the encoded record to `out`.
     pub(in crate::store) fn put(&self, out: &mut Vec<u8>) {
         match self {
             Self::Head(state) => {
@@ -197,8 +202,8 @@ pub(in crate::store) struct Decoder {
 pub(in crate::store) struct Tally {
     pub(in crate::store) keys: usize,
     pub(in crate::store) leases: usize,
-    /// The keys that were written at exactly `Keyspace::swept`, the revision up to which compaction
-    /// has freed memory.
+    /// The keys that were written at the revision `Keyspace::swept`, remembered so that each is
+    /// counted only once. Compaction has freed the history before that revision.
     put_at_sweep: BTreeSet<Bytes>,
 }
 
@@ -207,9 +212,8 @@ impl Tally {
         let is_put = !version.is_tombstone();
         let (is_added, is_removed) = match version.mod_revision.cmp(&swept) {
             Ordering::Less => (true, false),
-            // Compaction has freed the history before revision `swept`, so a key's first record may
-            // have any `version` here. Use a set to recognize first records, instead of testing
-            // `version == 1`.
+            // Use a set to count each key only once. Testing `version == 1` would not work at
+            // revision `swept`, because compaction may have freed the key's earlier versions.
             Ordering::Equal if is_put => (self.put_at_sweep.insert(version.key.clone()), false),
             Ordering::Equal => (false, self.put_at_sweep.remove(&version.key)),
             Ordering::Greater => (version.version == 1, !is_put),

@@ -13,7 +13,7 @@ use super::{Error, KeyRange, LeaseId};
 use crate::store::ClusterTime;
 use crate::store::encoding::hash;
 
-/// A revision of the keyspace. It is signed, as in the API.
+/// The number of a change to the v3 keyspace. It is a signed integer, as in etcd's API.
 pub type Revision = i64;
 
 /// The approximate memory overhead of one key version, in bytes. The quota counts it in addition to
@@ -77,8 +77,8 @@ pub(super) struct Versions {
     past: OrdMap<Bytes, Vector<Arc<KeyValue>>>,
 }
 
-/// The changes in one block of the history, sorted for searching: first the puts by key, then the
-/// deletions by key. Each change is paired with its original position.
+/// The key changes of a run of consecutive revisions, sorted for searching: first the puts by key,
+/// then the deletions by key. Each change is paired with its position before sorting.
 pub(super) type SortedChanges = Vec<(usize, Arc<KeyValue>)>;
 
 /// The v3 keys with their history. A clone is cheap, and does not see later changes.
@@ -91,13 +91,13 @@ pub struct Keyspace {
     /// revision on.
     pub(super) swept: Revision,
     pub(super) versions: Versions,
-    /// The changes of each revision that compaction has not freed, in the order in which they were
-    /// made.
+    /// The key changes of each revision, in the order in which they were made. Compaction removes
+    /// old revisions from this map.
     pub(super) changes: OrdMap<Revision, Arc<[Arc<KeyValue>]>>,
     pub(super) blocks: Blocks<SortedChanges>,
-    /// A map from time to revision, with which automatic compaction finds old revisions. Each
-    /// [`MARK_INTERVAL`] with a change has one entry: the interval's end time and its last
-    /// revision.
+    /// A map from time to revision, which tells automatic compaction how old a revision is. Changes
+    /// are grouped into periods of [`MARK_INTERVAL`], and each entry maps a period's end to the
+    /// last revision in that period.
     pub(super) marks: OrdMap<ClusterTime, Revision>,
     live_bytes: usize,
     past_bytes: usize,
@@ -175,7 +175,8 @@ impl Versions {
 
         let past = self.past.get(key)?;
         // Find the last version at or before `revision`. A key can have several versions in one
-        // revision, so pair the revisions with 0 and 1 to make the search skip past all equal ones.
+        // revision, and a plain binary search could stop at any of them. The tie-breakers 0 and 1
+        // make those versions compare as less, so the search ends just after the last one.
         let (Ok(after) | Err(after)) =
             past.binary_search_by(|version| (version.mod_revision, 0).cmp(&(revision, 1)));
         past.get(after.checked_sub(1)?)
@@ -288,8 +289,8 @@ impl Keyspace {
         self.swept >= revision
     }
 
-    /// Returns how many calls of [`Keyspace::sweep`] it would take to process the changes after
-    /// `revision`, rounded down.
+    /// Returns how many full batches [`Keyspace::sweep`] would need for the changes after
+    /// `revision`. Sweeping frees the key versions that compaction has made obsolete.
     pub(crate) fn count_sweep_steps(&self, revision: Revision) -> usize {
         let later = self.changes.range(revision + 1..);
         later.map(|(_, changes)| changes.len()).sum::<usize>() / SWEEP_CHANGES
@@ -348,7 +349,8 @@ impl Keyspace {
         previous
     }
 
-    /// Commits the inserted versions as the next revision, and records the time `now` for automatic compaction.
+    /// Commits `changes`, the key versions that were just inserted, as the next revision. Also
+    /// records the revision's approximate time, so that automatic compaction can tell its age.
     pub(super) fn commit(&mut self, changes: Arc<[Arc<KeyValue>]>, now: ClusterTime) {
         self.revision += 1;
         self.record(self.revision, changes);
@@ -356,8 +358,8 @@ impl Keyspace {
         let end = match self.marks.get_max() {
             Some(&(end, _)) if now <= end => end,
             Some(_) | None => {
-                // Drop the recorded (time, revision) pairs that are older than `RETENTION`, except
-                // for the newest of them, which automatic compaction needs.
+                // Drop the (time, revision) pairs in `marks` that are older than `RETENTION`. Keep
+                // the newest such pair, because automatic compaction compacts up to its revision.
                 while (self.marks.keys().nth(1)).is_some_and(|end| now.since(*end) >= RETENTION) {
                     self.marks = self.marks.without_min().1;
                 }
@@ -402,8 +404,9 @@ impl Keyspace {
         (*revision > self.compacted).then_some(*revision)
     }
 
-    /// Frees the next batch of compacted versions, and advances `self.swept`. Sweeping up to a
-    /// given revision leaves the same state, however the work is split into batches.
+    /// Frees the next batch of key versions that a compaction has made unreadable. Advances
+    /// `self.swept` to the batch's last revision. The resulting state depends only on that
+    /// revision, not on how the work was split into batches.
     pub(super) fn sweep(&mut self) {
         if self.swept >= self.compacted {
             return;
@@ -461,8 +464,9 @@ impl Keyspace {
         past_by_key.remove(key);
     }
 
-    /// Advances to `revision`, and marks all earlier revisions as compacted. Used after a restore,
-    /// so that clients that have seen revisions missing from the backup must list their keys again.
+    /// Advances to `revision`, and marks all earlier revisions as compacted. After a restore, this
+    /// forces clients to list their keys again, since they may have seen revisions that the backup
+    /// lacks.
     pub(super) fn skip_to(&mut self, revision: Revision) {
         self.revision = revision;
         self.compacted = revision;

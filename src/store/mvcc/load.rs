@@ -9,13 +9,15 @@ use crate::store::codec::access_codec::hash_rules;
 use crate::store::encoding::hash;
 
 impl Store {
-    /// Fills an unused keyspace with imported data, and sets its revision to `revision`. The leases get their full TTL.
+    /// Fills an unused keyspace with imported data, and sets its revision to `revision`. The leases
+    /// get their full TTL.
     ///
-    /// `versions` are the versions that remain after a compaction at `compacted` (-1 for none), in write order.
+    /// `compacted` is the revision at which the data was last compacted, or -1 if it never was.
+    /// `versions` holds the remaining key versions, in write order.
     ///
     /// # Errors
     ///
-    /// [`Error::LeaseNotFound`]: a key names a missing lease. Also the errors of granting a lease.
+    /// [`Error::LeaseNotFound`] if a key names a missing lease, or any error from granting a lease.
     pub(crate) fn load_keyspace(
         &mut self,
         compacted: Revision,
@@ -76,9 +78,11 @@ impl Store {
 
     /// Replays an operation from etcd's log. A failing operation has no effect.
     ///
-    /// `compacted` is etcd's compaction revision, and is updated if the operation compacts. This
-    /// store may have compacted further. The replay uses etcd's revision instead, so that a read in
-    /// a transaction fails only if it also failed in etcd.
+    /// `compacted` is the revision up to which etcd had compacted. It is updated if the operation
+    /// is a compaction.
+    ///
+    /// Reads are checked against `compacted`, even if this store has compacted further. A read in a
+    /// transaction therefore fails only if it also failed in etcd.
     pub(crate) fn replay_v3(&mut self, operation: &Operation, compacted: &mut Revision) {
         let store_compacted = std::mem::replace(&mut self.v3.keyspace.compacted, *compacted);
         // Ignore the result, because no client waits for a replayed operation.

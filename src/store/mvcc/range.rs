@@ -90,8 +90,8 @@ pub struct RangeView {
 /// The keys that a v3 range read found, after its filters and limit were applied.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RangeResult {
-    /// The matching key-value pairs. They include the values even if the request asked only for
-    /// keys.
+    /// The matching key-value pairs. Values are included even for a `keys_only` request, and are
+    /// removed when the response is built.
     pub kvs: Vec<Arc<KeyValue>>,
     /// Whether more keys matched than the limit allowed.
     pub more: bool,

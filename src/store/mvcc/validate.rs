@@ -7,8 +7,7 @@ use super::{Error, KeyRange, Op, Put, Txn};
 /// The maximum number of comparisons and operations in a transaction, across all nesting levels. A
 /// limit is needed because finding duplicate keys takes quadratic time.
 ///
-/// [`total_ops_max`] raises this limit if the configured limit per branch is more than a third of
-/// it.
+/// [`total_ops_max`] uses three times the configured per-branch limit instead, if that is larger.
 const TOTAL_OPS_MAX: usize = 4096;
 
 /// The number of operations and comparisons that a transaction may still contain, across all nesting levels.

@@ -1,4 +1,5 @@
-//! A stream of watches. Each watch is a cursor into the change history, so a slow watch needs no event queue.
+//! Serves the v3 watches that share one client stream. Each watch is a cursor into the change
+//! history, so a slow watch needs no event queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,13 +10,14 @@ use super::keyspace::SortedChanges;
 use super::watch_index::{StreamId, WatchId};
 use super::{KeyRange, KeyValue, Keyspace, Revision, WatchIndex};
 
-/// Soft limit on the changes examined for one watch response. The response ends at the next revision boundary.
+/// Soft limit on the changes examined for one watch response. Once the limit is reached, the
+/// response still includes the rest of the current revision.
 const SCAN_CHANGES: usize = 1000;
 /// Soft limit on the bytes of events in one watch response. The response ends at the next revision boundary.
 const RESPONSE_BYTES: usize = 256 << 10;
 
-/// The cost of searching one block of the history, as an equivalent number of scanned changes. Each
-/// search charges this cost, plus the changes that it finds, against [`SCAN_CHANGES`].
+/// The fixed cost of a binary search in one block of the change history, expressed as a number of
+/// changes. Both this cost and the changes found count towards the limit `SCAN_CHANGES`.
 const SEARCH_CHANGES: usize = 20;
 
 /// The parameters with which a client creates a v3 watch, corresponding to etcd's
@@ -56,7 +58,8 @@ pub struct WatchEvent {
 /// A message that a watch stream has ready for its client.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// Ordered events for one watch, and the revision that the watch has reached. A revision is never split across notices.
+    /// The next events of one watch, in order, and the last revision that was scanned to find them.
+    /// The events of one revision are never split across notices.
     Events(WatchId, Vec<WatchEvent>, Revision),
     /// The watch was cancelled because its unread changes were compacted. Carries the compaction revision.
     Compacted(WatchId, Revision),
@@ -207,7 +210,8 @@ impl WatchStream {
         latest.clone()
     }
 
-    /// Returns whether [`WatchStream::next_notice`] has more to do.
+    /// Returns whether a watch has yet to catch up, or a progress notification is pending. If so,
+    /// call [`WatchStream::next_notice`] again.
     pub fn has_backlog(&self) -> bool {
         !self.behind.is_empty() || self.progress.is_some()
     }
@@ -233,9 +237,9 @@ impl WatchStream {
         let watch = self.watches.get_mut(&id)?;
         let cursor = watch.cursor.take()?;
 
-        // Read from a pre-compaction snapshot if compaction has freed data that this watch needs.
-        // That includes `cursor == swept`: the changes of that revision remain, but the previous
-        // values for `prev_kv` are gone.
+        // If compaction has freed data that this watch needs, read from a copy of the keyspace that
+        // was kept from before the compaction. The copy is needed even at `cursor == swept`: that
+        // revision's changes remain, but their previous values (`prev_kv`) are gone.
         let retained = if cursor <= synced.swept {
             self.index.lock().find_retained(self.id, cursor)
         } else {

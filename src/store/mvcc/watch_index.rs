@@ -18,9 +18,9 @@ const RETAINED_FOR: Duration = Duration::from_secs(5);
 /// retained for stalled streams.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// The budget for matching changed keys against watched ranges by linear search, in comparisons per
-/// watch and per change. Once a batch of changes has used up its budget, the remaining changes are
-/// sorted and binary-searched.
+/// The factor that limits the linear search for the watches that match a batch of changes. The
+/// search may make `TESTS_MAX * (watches + changes so far)` comparisons. Beyond that, the remaining
+/// changes are sorted and matched by binary search.
 const TESTS_MAX: usize = 8;
 
 /// The id of a watch within its stream.
@@ -37,8 +37,8 @@ pub(super) struct Index {
     revision: Revision,
     /// The watches, grouped first by the common prefix of their key range, and then by the range itself.
     by_prefix: BTreeMap<Bytes, BTreeMap<KeyRange, Group>>,
-    /// A map from prefix length to the number of such prefixes in `by_prefix`. Finding a changed
-    /// key's watches takes one lookup per length.
+    /// The number of prefixes of each length in `by_prefix`. To find the watches on a key, only the
+    /// key's prefixes of these lengths need to be looked up.
     lengths: BTreeMap<usize, usize>,
     streams: BTreeMap<StreamId, Marks>,
     next_stream: StreamId,
@@ -59,8 +59,8 @@ pub(super) type StreamId = u64;
 #[derive(Default)]
 struct Group {
     watches: BTreeSet<(StreamId, WatchId)>,
-    /// The revision up to which these watches have been told of changes. It prevents telling them
-    /// twice about one batch of changes.
+    /// The revision up to which these watches have been notified. Used to notify them only once per
+    /// batch of changes.
     marked_up_to: Revision,
 }
 
@@ -69,7 +69,8 @@ struct Group {
 struct Marks {
     first_unseen: BTreeMap<WatchId, Revision>,
     waker: Option<Waker>,
-    /// The time at which the stream last picked up work, or `None` while it waits for a change.
+    /// The time at which the stream last checked for changes and found some to process. `None`
+    /// while the stream is idle. Used to detect a stalled stream.
     busy_since: Option<Duration>,
     /// Copies of the keyspace from before a compaction, from which this stream may still read
     /// compacted changes.
@@ -123,9 +124,10 @@ impl WatchIndex {
         index.retained.push((keyspace, index.now));
     }
 
-    /// Advances the clock, and removes the expired keyspace snapshots.
+    /// Advances the clock, and expires the old keyspace snapshots that were kept for lagging
+    /// watches.
     ///
-    /// Returns the removed snapshots, because dropping them here could be slow.
+    /// Returns the expired snapshots for the caller to drop, because freeing them can be slow.
     pub(crate) fn tick(&self, now: Duration) -> Vec<Arc<Keyspace>> {
         let mut index = self.lock();
         // Use the previous tick's time instead of `now`. After a long pause of this process, the
@@ -246,8 +248,8 @@ impl Index {
         std::mem::take(&mut marks.first_unseen)
     }
 
-    /// Returns a copy of the keyspace from before a compaction, in which `stream` can still read
-    /// the changes of `revision`.
+    /// Returns a pre-compaction copy of the keyspace that still contains the changes of `revision`,
+    /// if one was kept for `stream`.
     pub(super) fn find_retained(
         &self,
         stream: StreamId,

@@ -5,9 +5,9 @@ use imbl::OrdMap;
 use crate::cluster::MemberId;
 use crate::store::CommandId;
 
-/// The maximum number of ranges that record which of a member's commands were applied. Above the
-/// limit, the two oldest ranges are merged. If a command from the gap between them still arrives,
-/// it is dropped as a duplicate.
+/// The maximum number of ranges in which the sequence numbers of one member's applied commands are
+/// stored. Above the limit, the two oldest ranges are merged. If a command from the gap between
+/// them arrives later, it is dropped as a duplicate.
 pub(crate) const RUNS_MAX: usize = 16_384;
 
 /// Maximum number of members, current or removed, whose applied commands are tracked. Above this

@@ -1,6 +1,7 @@
-//! Caches responses by idempotency key, so that a retried request is not applied twice. From
-//! cluster version 2 on, each used key also gets a receipt: a small record that remains if the
-//! response is evicted.
+//! Caches responses by idempotency key, so that a retried request is not applied twice.
+//!
+//! From cluster version 2 on, the store also keeps a *receipt*: a small record that the key has
+//! been used. The receipt remains even if the response is evicted.
 
 use std::sync::Arc;
 
@@ -12,7 +13,8 @@ use crate::store::encoding::hash;
 use crate::store::watch::history::cost;
 use crate::store::{ClusterTime, Error, Outcome};
 
-/// Maximum number of cached responses at cluster version 1.
+/// The maximum number of responses that are cached for requests with an idempotency key, at cluster
+/// version 1.
 const V1_RESPONSES_MAX: usize = 10_000;
 /// Maximum bytes of cached responses at cluster version 1.
 const V1_BYTES_MAX: usize = 64 << 20;
@@ -103,8 +105,8 @@ impl IdempotencyCache {
         last.is_none_or(|(last, _)| last.time <= request.time) && self.find(&request.key).is_none()
     }
 
-    /// Caches a response. Ordinary and large responses have separate queues. If the queue exceeds
-    /// its limit, evicts its oldest responses, but never the new one.
+    /// Caches a response in one of two queues, depending on its size. If that queue exceeds its
+    /// limit, evicts the oldest responses in it, but never the new one.
     pub(crate) fn cache(&mut self, request: AnsweredRequest, hash: u64) {
         let number = self.queue_of(&request);
         let (count_max, bytes_max) = match self.receipts {

@@ -17,8 +17,9 @@ pub(crate) enum Origin {
     Etcd3Forming,
     /// The cluster was formed with etcd 3's configuration options, or from etcd 3's data.
     Etcd3,
-    /// Formed from etcd 3's options or data, while some of the initial voters had yet to join. In
-    /// this state, any remaining permit to join as a voter belongs to one of those hosts.
+    /// The cluster was formed from etcd 3's options or data, by a majority of its initial voters
+    /// but not all of them. Any remaining permit to join as a voter belongs to one of the missing
+    /// initial voters.
     Etcd3Incomplete,
 }
 

@@ -97,7 +97,8 @@ impl Receipts {
         }
     }
 
-    /// Returns whether the receipt limit is reached, so that no new idempotency key can be recorded.
+    /// Returns whether the maximum number of idempotency keys is remembered. If so, no new key can
+    /// be recorded.
     pub(crate) fn is_full(&self) -> bool {
         self.by_age.len() >= RECEIPTS_MAX
     }

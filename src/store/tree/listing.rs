@@ -86,7 +86,8 @@ impl FoundNode {
             nodes: Vec::new(),
         };
 
-        // Keep unfinished nodes on a stack, so that each can be attached to its parent when it ends.
+        // Keep the nodes that have begun but not ended on a stack. Each `Step::End` pops one node
+        // and attaches it to its parent.
         let mut open: Vec<Listing> = Vec::new();
         for step in self.walk(recursive, now).skip(1) {
             match step {

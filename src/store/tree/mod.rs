@@ -130,7 +130,8 @@ impl Tree {
         Ok(Some((key, before)))
     }
 
-    /// Updates the totals and the deadline index after `before` was replaced by a node with this `deadline`.
+    /// Subtracts the replaced node `before` from `self.totals`, and updates `self.deadlines` with
+    /// the new node's `deadline`.
     fn account_for_replaced(
         &mut self,
         path: &Path,
@@ -191,12 +192,12 @@ impl Tree {
         below
     }
 
-    /// Returns the earliest deadline and its key.
+    /// Returns the expiry time and the path of the node that expires first.
     pub(super) fn next_deadline(&self) -> Option<&(ClusterTime, Path)> {
         self.deadlines.get_min()
     }
 
-    /// Returns the earliest deadline after `time`.
+    /// Returns the earliest time after `time` at which a node expires.
     pub(super) fn next_deadline_after(&self, time: ClusterTime) -> Option<ClusterTime> {
         // Use the root in the bound, because it sorts before every other key with the same deadline.
         let least = (time.plus(Duration::from_nanos(1)), Path::root());

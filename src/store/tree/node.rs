@@ -3,10 +3,13 @@
 use crate::store::encoding::hash;
 use crate::store::{ClusterTime, Content, NodeView, Path, Value};
 
-/// A file or a directory. Keep this struct small: a write to a cloned tree also copies the neighbouring nodes.
+/// A file or a directory of the v2 key tree.
+///
+/// Keep this struct small. The tree is copy-on-write, and changing one node in a cloned tree also
+/// copies the nodes stored next to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Node {
-    /// A file's value; none for a directory.
+    /// The key's value; `None` for a directory.
     pub(crate) value: Option<Value>,
     /// The store index at which the node was created.
     pub(crate) created: u64,

@@ -11,8 +11,8 @@ pub const CONFIG: &str = "/_etcd/config";
 
 /// The directory in which members record waiting and abandoned v3 lock requests.
 ///
-/// Client writes to this directory are refused before they reach the Raft log. Unlike for other
-/// reserved keys, the store itself does not check them.
+/// The store does not protect this directory as it does the other reserved keys. Instead, members
+/// refuse client writes to it before they reach the Raft log.
 pub(crate) const WITHDRAWN: &str = "/_etcd/withdrawn";
 
 /// The parent directory of all reserved keys.
@@ -25,7 +25,8 @@ pub(crate) fn reserved_path(command: &Command) -> Option<&Path> {
     find_changed(command, is_reserved)
 }
 
-/// Returns a key at or below [`WITHDRAWN`] that a command would change.
+/// Returns a key that `command` would change in [`WITHDRAWN`], the internal directory for waiting
+/// and abandoned v3 lock requests. The directory itself counts too.
 pub(crate) fn withdrawn_path(command: &Command) -> Option<&Path> {
     find_changed(command, |path, _| is_at_or_below(path.text(), WITHDRAWN))
 }

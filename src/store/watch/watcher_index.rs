@@ -122,8 +122,9 @@ impl<T> WatcherIndex<T> {
     }
 }
 
-/// Returns the ancestors of `key` whose recursive watchers can see it, nearest first. Stops at a
-/// path component that starts with `_`, because that hides the key from all higher directories.
+/// Returns the ancestor directories on which a recursive watch sees changes to `key`, nearest
+/// first. Stops at a path component that starts with `_`, because such a component hides the key
+/// from all directories above it.
 fn visible_from(key: &Path) -> impl Iterator<Item = &str> {
     let text = key.prefix();
     text.rmatch_indices('/')

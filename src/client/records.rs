@@ -11,9 +11,9 @@ use crate::cluster::Address;
 use crate::fleet::report::inputs::{RENDERING_HOOKS_PATH, RenderingHook};
 use crate::fleet::report::{TEMPLATES_PATH, TemplateUse};
 use crate::fleet::rollout::{
-    self, Cause, ChangeProgress, DrainOrder, Group, HostDrains, HostStep, Order, Overview, OwnName,
-    OwnRecords, ProgressQuery, QueueStatus, RebootQueueing, Response, RolloutQuery, RolloutStep,
-    TurnWatch, Verdict,
+    self, Cause, ChangeProgress, DrainCommand, Group, HostDrains, HostStep, OperatorCommand,
+    Overview, OwnName, OwnRecords, ProgressQuery, QueueStatus, RebootQueueing, Response,
+    RolloutQuery, RolloutStep, TurnWatch, Verdict,
 };
 
 /// The number of times that a request is sent while others change the same records.
@@ -154,7 +154,7 @@ impl Client {
         reason: Option<&str>,
     ) -> Result<(), RecordError> {
         repeat_until_accepted(|seen| async move {
-            let order = DrainOrder {
+            let order = DrainCommand {
                 cause,
                 reason: reason.map(str::to_owned),
                 seen: Some(seen),
@@ -179,7 +179,7 @@ impl Client {
     ) -> Result<Response, RecordError> {
         let mode = if is_forced { "force" } else { "try" };
         let path = host.map_or_else(|| "/v2/self/drain".to_owned(), format_drain_path);
-        let mut order = DrainOrder {
+        let mut order = DrainCommand {
             cause: Cause::Operator,
             reason: Some(reason.to_owned()),
             queue: None,
@@ -255,7 +255,7 @@ impl Client {
         if !own.has_shared_queue && reason.is_none() {
             return Ok(Response::new(own.revision, Verdict::Accepted));
         }
-        let mut order = DrainOrder {
+        let mut order = DrainCommand {
             cause: Cause::Reboot,
             reason: reason.map(str::to_owned),
             queue: own.has_shared_queue.then_some(queue),
@@ -272,7 +272,7 @@ impl Client {
         Err(contended())
     }
 
-    /// Waits until the news for a hook, or for this host's reboot, differ from `known`. The member responds after 30 s at
+    /// Waits until the queue status for a hook, or for this host's reboot, differs from `known`. The member responds after 30 s at
     /// the latest; the caller sets the timeout.
     pub(crate) async fn watch_turn(
         &self,
@@ -389,7 +389,10 @@ impl Client {
     }
 
     /// Ends the halt of a rollout or, with a host, that host's turn; unless it began after the revision `seen`.
-    pub(crate) async fn send_order(&self, order: &Order) -> Result<(), RecordError> {
+    pub(crate) async fn send_operator_command(
+        &self,
+        order: &OperatorCommand,
+    ) -> Result<(), RecordError> {
         let verb = order.host.as_ref().map_or("resume", |_| "release");
         let request = Request::json(Method::POST, &format!("/v2/rollouts/{verb}"), order);
         let response: Response = parse(&self.send(&request).await?)?;

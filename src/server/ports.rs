@@ -464,9 +464,9 @@ fn bind_first(
                 SockRef::from(&socket).set_only_v6(is_v6_only)?;
             }
 
-            // Try without SO_REUSEADDR first, because that option would let another process bind
-            // the port before this socket listens. Setting it just for the bind is not safe either:
-            // some kernels remember that it was set.
+            // Use SO_REUSEADDR only as a fallback, because it lets another process bind the port
+            // before this socket listens. On some kernels, that risk remains even after the option
+            // is cleared.
             if socket.bind(address).is_err() {
                 // Retry with SO_REUSEADDR, because the previous process's connections may still be closing.
                 socket.set_reuseaddr(true)?;

@@ -11,7 +11,8 @@ use super::returns::list_services;
 use super::rollout_rights::to_trust;
 use crate::access::{Need, Principal};
 use crate::fleet::rollout::{
-    Cause, Change, DrainOrder, FleetRequest, REBOOT_LOCK, RebootRequest, Refusal, Response, Verdict,
+    Cause, Change, DrainCommand, FleetRequest, REBOOT_LOCK, RebootRequest, Refusal, Response,
+    Verdict,
 };
 use crate::membership::reports::Reports;
 
@@ -28,7 +29,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The action to take if an operator's drain cannot be granted yet.
 ///
 /// The mode is sent as the query parameter `mode`, because members of earlier releases reject
-/// unknown fields in the request body ([`DrainOrder`]).
+/// unknown fields in the request body ([`DrainCommand`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DrainMode {
     /// The member waits briefly, and responds with an error if the drain is still blocked. This is
@@ -47,7 +48,7 @@ impl Service {
         caller: &Principal,
         reports: &Reports,
         host: String,
-        order: DrainOrder,
+        order: DrainCommand,
         mode: DrainMode,
     ) -> Result<Response, RecordError> {
         let store = self.read_latest().await?;
@@ -94,7 +95,7 @@ impl Service {
     pub(crate) async fn drain(
         &self,
         host: String,
-        order: DrainOrder,
+        order: DrainCommand,
         mode: DrainMode,
         reports: Option<&Reports>,
     ) -> Result<Response, RecordError> {
@@ -133,7 +134,7 @@ impl Service {
     async fn try_drain(
         &self,
         host: &str,
-        order: &DrainOrder,
+        order: &DrainCommand,
         mode: DrainMode,
         reports: Option<&Reports>,
     ) -> Result<Response, RecordError> {

@@ -13,7 +13,7 @@ use super::drains::DrainMode;
 use super::records::RecordError;
 use crate::consensus::Role;
 use crate::fleet::report::view::{RebootHolder, View};
-use crate::fleet::rollout::{Cause, Change, DrainOrder, Request, RolloutStep};
+use crate::fleet::rollout::{Cause, Change, DrainCommand, Request, RolloutStep};
 use crate::host::log_limit::RepeatFilter;
 use crate::store::Store;
 use crate::util::tick::wait_for_tick;
@@ -45,7 +45,7 @@ impl Service {
             .await?;
 
         if !self.list_reboot_holders(view).iter().any(has_name) {
-            let end = DrainOrder {
+            let end = DrainCommand {
                 cause: Cause::Reboot,
                 reason: None,
                 seen: None,

@@ -189,9 +189,9 @@ fn find_reported(
     let hook = hooks.find(|hook| hook.name == group.hook)?;
     let mut output = hook.failure.as_ref()?.output.clone();
 
-    // If the rollout request that caused the halt was not authenticated, show the output only to
-    // root. Other users need read access to all keys that the request lists, so a local user could
-    // gain access by forging a request that lists fewer keys.
+    // Show the output only to root if the request that caused the halt was unauthenticated. Access
+    // normally depends on being able to read every key that the request lists, so a local user
+    // could forge a request that lists only keys they can read.
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

@@ -256,9 +256,9 @@ impl Service {
     ) {
         let store = self.applied().store.clone();
         let records = store.records();
-        let mut news = records
+        let mut queue_status = records
             .to_queue(&|below| store.list_announced(below))
-            .news(host, group);
+            .queue_status(host, group);
 
         // Report the queue position from when `response.verdict` was decided, even if the queue has
         // moved since. The host long-polls for a change from the reported position, so it learns of
@@ -266,20 +266,20 @@ impl Service {
         if let Verdict::Wait(obstacle) = &response.verdict
             && !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
         {
-            news.place = QueuePlace::behind(obstacle);
+            queue_status.place = QueuePlace::behind(obstacle);
         }
 
-        if news.place == QueuePlace::Halted && reads_all {
+        if queue_status.place == QueuePlace::Halted && reads_all {
             let good = group.and_then(|group| records.find_last_good(group, host));
-            news.last_good = good.map(|view| View {
+            queue_status.last_good = good.map(|view| View {
                 content: String::new(),
                 ..view.clone()
             });
         }
         if reads_all && let Some(group) = group {
-            news.proven = records.find_proven(group).map(|view| view.state.clone());
+            queue_status.proven = records.find_proven(group).map(|view| view.state.clone());
         }
-        response.news = Some(news);
+        response.queue_status = Some(queue_status);
     }
 
     /// Revokes the turns and the queued reboot of `host`, so that other hosts stop waiting for it.

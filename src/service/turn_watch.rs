@@ -55,7 +55,7 @@ struct TurnWatcher {
 
 impl TurnWatchers {
     fn add(&self, host: String, watch: TurnWatch) -> oneshot::Receiver<QueueStatus> {
-        let (response, news) = oneshot::channel();
+        let (response, queue_status) = oneshot::channel();
         let mut watchers = self.lock();
 
         // If this request renews a long poll that has timed out, reuse the existing entry. A new
@@ -75,7 +75,7 @@ impl TurnWatchers {
             });
             self.added.notify_one();
         }
-        news
+        queue_status
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<TurnWatcher>> {
@@ -102,25 +102,25 @@ impl TurnWatcher {
     fn update(&mut self, queue: &FleetQueue<'_>, now: Instant) {
         let group = self.watch.group.as_ref();
         let known = &self.watch.known;
-        let mut news = queue.news(&self.host, group);
+        let mut queue_status = queue.queue_status(&self.host, group);
         let earlier = self.preceded.take();
 
-        if news.place == QueuePlace::Preceded
+        if queue_status.place == QueuePlace::Preceded
             && let Some(first) = queue.find_obstacle(&self.host, group)
         {
             let same = earlier.filter(|(old, _)| *old == first);
             let since = same.map_or(now, |(_, since)| since);
             if now - since < PRECEDENCE_DELAY && known.place == QueuePlace::Blocked {
-                news.place = QueuePlace::Blocked;
+                queue_status.place = QueuePlace::Blocked;
             }
             self.preceded = Some((first, since));
         }
 
-        if news.differs_from(known)
+        if queue_status.differs_from(known)
             && let Some(response) = self.response.take()
         {
             // Ignore a send error, which only means that the client has disconnected.
-            let _ = response.send(news);
+            let _ = response.send(queue_status);
         }
     }
 }

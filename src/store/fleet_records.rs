@@ -138,7 +138,7 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the hooks of a rollout, in the order of their hosts' names.
+    /// Returns each host in the rollout with its hook's registration, sorted by host name.
     pub(crate) fn list_hooks(&self, group: &Group) -> Vec<(&String, RegisteredHook<'_>)> {
         match self {
             Self::Legacy(records) => records
@@ -300,10 +300,10 @@ impl FleetQueue<'_> {
 
     /// Returns the queue status of the host's hook in the rollout `group`. If `group` is `None`,
     /// returns the queue status of the host's reboot.
-    pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> QueueStatus {
+    pub(crate) fn queue_status(&self, host: &str, group: Option<&Group>) -> QueueStatus {
         match self {
-            Self::Legacy(queue) => queue.news(host, group),
-            Self::Table(queue) => queue.news(host, group),
+            Self::Legacy(queue) => queue.queue_status(host, group),
+            Self::Table(queue) => queue.queue_status(host, group),
         }
     }
 

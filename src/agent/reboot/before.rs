@@ -200,9 +200,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             RebootPause::Lock(lock) => {
                 let _ = timeout(WATCH_TIMEOUT, lock.wait_for_change(self.session.client())).await;
             }
-            RebootPause::Room(news) => {
+            RebootPause::Room(queue_status) => {
                 if let Some(daemon) = &self.daemon {
-                    let _ = timeout(WATCH_TIMEOUT, daemon.wait_for_room(&news)).await;
+                    let _ = timeout(WATCH_TIMEOUT, daemon.wait_for_room(&queue_status)).await;
                 }
             }
         }
@@ -417,7 +417,7 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         }
 
         self.progress.show(&status);
-        Ok(RebootPause::Room(response.news.unwrap_or_default()))
+        Ok(RebootPause::Room(response.queue_status.unwrap_or_default()))
     }
 
     /// Leaves the cluster's queue, so that a reboot that cannot begin does not hold up other hosts.

@@ -64,7 +64,7 @@ impl Daemon {
             .client
             .watch_turn(None, known)
             .await
-            .is_ok_and(|news| news.differs_from(known))
+            .is_ok_and(|queue_status| queue_status.differs_from(known))
         {
             sleep(POLL_INTERVAL).await;
         }

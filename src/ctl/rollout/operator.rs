@@ -5,7 +5,7 @@ use crate::ctl::Exit;
 use crate::ctl::security::auth::print_done;
 use crate::ctl::session::Session;
 use crate::fleet::rollout::advice::{format_resume, format_unpause};
-use crate::fleet::rollout::{Group, ListedRollout, Order, Overview, Phase};
+use crate::fleet::rollout::{Group, ListedRollout, OperatorCommand, Overview, Phase};
 
 /// Pauses or unpauses each rollout in `overview`.
 pub(super) async fn set_pause(
@@ -78,12 +78,12 @@ pub(super) async fn resume(session: &Session, overview: Overview) -> Result<(), 
         }
         lines.push(line);
 
-        let order = Order {
+        let command = OperatorCommand {
             group: rollout.group,
             host: None,
             seen: Some(overview.revision),
         };
-        session.client.send_order(&order).await?;
+        session.client.send_operator_command(&command).await?;
     }
 
     print_done(session, &lines.join("\n"))
@@ -106,12 +106,12 @@ pub(super) async fn release(session: &Session, overview: Overview, name: &str) -
         let rollout = describe(&group);
         lines.push(format!("Host {name} {state} in the rollout of {rollout}"));
 
-        let order = Order {
+        let command = OperatorCommand {
             group,
             host: Some(name.to_owned()),
             seen: Some(overview.revision),
         };
-        session.client.send_order(&order).await?;
+        session.client.send_operator_command(&command).await?;
     }
 
     if lines.is_empty() {

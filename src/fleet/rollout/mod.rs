@@ -12,7 +12,7 @@
 //!
 //! Submodules:
 //!
-//! - `step`, `news`: the messages between a host and the cluster.
+//! - `step`, `queue_status`: the messages between a host and the cluster.
 //! - `view`: the identifier of a version of the keys.
 //! - `change`: the requests that modify the records.
 //! - `overview`: the records as the API shows them.
@@ -30,10 +30,10 @@ mod change;
 pub(crate) mod coordinator;
 mod instances;
 pub(crate) mod legacy;
-mod news;
 mod outcome;
 mod overview;
 pub(crate) mod progress;
+mod queue_status;
 pub(crate) mod semaphore;
 pub(crate) mod state;
 mod step;
@@ -43,10 +43,6 @@ mod view;
 
 pub(crate) use change::{Change, FleetRequest, REASON_MAX, Refusal};
 pub(crate) use instances::{ListAnnounced, is_same_service, matches_service_name, to_service_keys};
-pub(crate) use news::{
-    HookFacts, ListedBlocker, OUTPUT_BYTES_MAX, OutCause, QueuePlace, QueueStatus, RebootQueueing,
-    RebootRequest, RolloutQuery, StepOrigin, StepOutput, StepTrust, TurnTerms, TurnWatch,
-};
 pub(crate) use outcome::{
     AutomaticUndo, ChangeOutcome, ChangeProgress, HookResult, HookStage, ListedChange,
     ProgressQuery, Supersession, Suspect,
@@ -55,8 +51,12 @@ pub(crate) use overview::{
     HostDrains, ListedHalt, ListedHost, ListedRollout, Overview, OwnName, OwnRecords,
 };
 pub(crate) use progress::{HookProgress, KeyScope};
+pub(crate) use queue_status::{
+    HookFacts, ListedBlocker, OUTPUT_BYTES_MAX, OutCause, QueuePlace, QueueStatus, RebootQueueing,
+    RebootRequest, RolloutQuery, StepOrigin, StepOutput, StepTrust, TurnTerms, TurnWatch,
+};
 pub(crate) use step::{
-    Cause, Condition, DrainOrder, HostStep, Obstacle, Order, Phase, REBOOT_LOCK, Request, Response,
-    RolloutStep, Verdict,
+    Cause, Condition, DrainCommand, HostStep, Obstacle, OperatorCommand, Phase, REBOOT_LOCK,
+    Request, Response, RolloutStep, Verdict,
 };
 pub(crate) use view::{Gap, Group, View};

@@ -162,7 +162,7 @@ pub(crate) struct HostStep {
 /// An operator's request to resume a halted rollout, or to revoke a host's turn (`etcdctl rollout
 /// release`).
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Order {
+pub(crate) struct OperatorCommand {
     #[serde(flatten)]
     pub(crate) group: Group,
     pub(crate) host: Option<String>,
@@ -182,7 +182,7 @@ pub(crate) enum Cause {
 /// A request to begin a drain or, if `reason` is `None`, to end it.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct DrainOrder {
+pub(crate) struct DrainCommand {
     pub(crate) cause: Cause,
     pub(crate) reason: Option<String>,
     /// The parameters for a reboot that waits in the cluster's queue. Needs cluster version 5 or
@@ -204,8 +204,8 @@ pub(crate) struct Response {
     pub(crate) verdict: Verdict,
     /// The requester's status in the rollout queue. `None` below cluster version 5, or if the
     /// requester runs release 0.2.0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) news: Option<QueueStatus>,
+    #[serde(rename = "news", default, skip_serializing_if = "Option::is_none")]
+    pub(crate) queue_status: Option<QueueStatus>,
     /// The exact reason why the sender must wait. `verdict` gives only an approximate reason, in a
     /// form that older clients understand.
     ///
@@ -220,7 +220,7 @@ impl Response {
         Self {
             revision,
             verdict,
-            news: None,
+            queue_status: None,
             blocker: None,
         }
     }

@@ -14,7 +14,7 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Formats the rollout's key for display.
+    /// Returns the rollout's key for display, prefixed with `v3:` if it is a v3 key.
     pub(crate) fn label(&self) -> String {
         self.api.label(&self.key)
     }

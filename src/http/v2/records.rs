@@ -13,7 +13,7 @@ use tracing::info;
 
 use super::json;
 use crate::access::{Need, Principal};
-use crate::fleet::rollout::{Change, DrainOrder, Group, Order, OwnName, Verdict};
+use crate::fleet::rollout::{Change, DrainCommand, Group, OperatorCommand, OwnName, Verdict};
 use crate::http::auth::denied::Denied;
 use crate::http::auth::own_host;
 use crate::http::http1::body::{self, Body};
@@ -257,7 +257,7 @@ async fn respond(
             )));
         }
         RecordRoute::Drain(host) => {
-            let order: DrainOrder = parse(request).await?;
+            let order: DrainCommand = parse(request).await?;
             let mode = parse_drain_mode(request.uri().query())?;
             let (cause, is_drained) = (order.cause, order.reason.is_some());
             let response = service
@@ -269,7 +269,7 @@ async fn respond(
             response
         }
         RecordRoute::Resume | RecordRoute::Release => {
-            let Order { group, host, seen } = parse(request).await?;
+            let OperatorCommand { group, host, seen } = parse(request).await?;
             let seen = seen.unwrap_or_else(|| service.records_revision());
             let (key, hook) = (group.label(), group.hook.clone());
             let (change, event) = match (route == RecordRoute::Resume, host.clone()) {

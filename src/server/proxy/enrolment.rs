@@ -78,8 +78,9 @@ struct Record {
     key: HostKey,
     /// The public keys of the CAs that the worker trusts.
     cas: Vec<P256Key>,
-    /// Proofs, issued by members, that this worker has received the CAs in `cas`. The worker needs
-    /// them if the cluster is restored from a backup that predates those CAs.
+    /// MACs, issued by members, that prove this worker received the CAs in `cas`. Members reject a
+    /// worker that has no current CA on record, as after restoring a backup from before a secret
+    /// rotation. The worker presents these MACs to be accepted again.
     endorsements: BTreeSet<String>,
     /// The id of the last join token used, to detect a new token.
     ///

@@ -348,12 +348,12 @@ impl Run {
                 );
                 self.signature.clone_from(&prepared.signature);
 
-                // Discard files that were rendered from an outdated definition of the hook.
-                //
-                // Do not discard a result with `hold` set, because it tells the task that applies
-                // files to pause. That task then only restores lost files.
                 self.notify
                     .update(name, |status| status.is_outdated = prepared.is_outdated);
+
+                // Discard files rendered from an outdated hook definition, unless the hook must pause
+                // because its keys are missing (`hold`). The `guard` task needs that result to stop
+                // applying changes. While paused, it only restores lost files.
                 if prepared.is_outdated && prepared.hold.is_none() {
                     self.schedule.succeed();
                     return None;

@@ -144,7 +144,7 @@ pub(crate) struct Machine {
     /// The number of the latest reread request that this hook has acknowledged to the cluster. With
     /// such a request, `etcdctl rollout wait` asks hosts to reread their hook files and keys.
     confirmed: u64,
-    news: Option<QueueStatus>,
+    queue_status: Option<QueueStatus>,
     seen: u64,
     /// The request that was sent and is awaiting its response.
     sent: Option<RolloutStep>,
@@ -199,7 +199,7 @@ impl Machine {
             inability: None,
             facts: HookFacts::default(),
             confirmed: 0,
-            news: None,
+            queue_status: None,
             seen: 0,
             sent: None,
             reported: None,
@@ -235,7 +235,8 @@ impl Machine {
         // If the rollout is halted, request a turn again even if the values are unchanged. The halt may not apply to
         // the same values at a newer index.
         let is_halted = matches!(self.obstacle, Some((Obstacle::Halted { .. }, _)));
-        if self.news.is_some() && (is_halted || !self.target.as_ref().is_some_and(is_same)) {
+        if self.queue_status.is_some() && (is_halted || !self.target.as_ref().is_some_and(is_same))
+        {
             self.asking = Timer::default();
         }
 
@@ -411,10 +412,10 @@ impl Machine {
 
     /// Returns whether the hook has never succeeded on this host, and may retry its first change.
     ///
-    /// Retrying needs cluster version 5 or later. Older clusters send no queue status (`news`), so
+    /// Retrying needs cluster version 5 or later. Older clusters send no queue status (`queue_status`), so
     /// checking for that status also checks the version.
     fn may_retry_first_apply(&self) -> bool {
-        self.facts.has_never_passed && self.news.is_some()
+        self.facts.has_never_passed && self.queue_status.is_some()
     }
 
     /// Returns whether applying `wanted` has failed, and the host has rolled back or is trying to.
@@ -481,7 +482,7 @@ impl Machine {
                 .before
                 .as_ref()
                 .is_some_and(|before| before.unfinished().is_none());
-            if self.news.is_some() && is_fresh_change {
+            if self.queue_status.is_some() && is_fresh_change {
                 self.inability.clone_from(&self.save_error);
                 self.applying.back_off(now);
             }
@@ -519,7 +520,9 @@ impl Machine {
                 }
                 self.progress = before;
             }
-            Outcome::Unable(reason) if before.unfinished().is_none() && self.news.is_some() => {
+            Outcome::Unable(reason)
+                if before.unfinished().is_none() && self.queue_status.is_some() =>
+            {
                 self.progress = before;
                 self.inability = Some(reason);
             }

@@ -35,8 +35,8 @@ impl Machine {
 
     /// Returns this host's last known status in the queue for turns. Returns `None` until the
     /// cluster has responded, and always below cluster version 5.
-    pub(crate) fn news(&self) -> Option<&QueueStatus> {
-        self.news.as_ref()
+    pub(crate) fn queue_status(&self) -> Option<&QueueStatus> {
+        self.queue_status.as_ref()
     }
 
     /// Returns what blocks this host from getting its turn. Always `None` below cluster version 6.
@@ -69,13 +69,15 @@ impl Machine {
 
     /// Returns whether an operator has drained the host.
     pub(crate) fn is_drained(&self) -> bool {
-        self.news.as_ref().is_some_and(|news| news.is_drained)
+        self.queue_status
+            .as_ref()
+            .is_some_and(|queue_status| queue_status.is_drained)
     }
 
     /// Records this host's latest status in the rollout queue. If the status has changed, schedules
     /// the current report or turn request to be resent.
-    pub(crate) fn hear(&mut self, news: QueueStatus, now: Instant) {
-        if self.note_news(Some(news)) {
+    pub(crate) fn hear(&mut self, queue_status: QueueStatus, now: Instant) {
+        if self.note_queue_status(Some(queue_status)) {
             self.repeat(now);
         }
     }
@@ -90,15 +92,15 @@ impl Machine {
 
     /// Stores this host's status in the rollout queue, and returns whether it has changed. The
     /// first status does not count as a change.
-    fn note_news(&mut self, news: Option<QueueStatus>) -> bool {
+    fn note_queue_status(&mut self, queue_status: Option<QueueStatus>) -> bool {
         let was_drained = self.is_drained();
-        let old = std::mem::replace(&mut self.news, news);
+        let old = std::mem::replace(&mut self.queue_status, queue_status);
         if was_drained && !self.is_drained() {
             self.applying.at = None;
             self.rolling_back.at = None;
         }
 
-        old.zip(self.news.as_ref())
+        old.zip(self.queue_status.as_ref())
             .is_some_and(|(old, new)| new.differs_from(&old))
     }
 
@@ -267,7 +269,7 @@ impl Machine {
         let Response {
             revision,
             verdict,
-            news,
+            queue_status,
             blocker,
         } = match response {
             Ok(response) => response,
@@ -281,7 +283,9 @@ impl Machine {
 
         self.seen = revision;
         self.error = None;
-        if (news.is_some() || verdict != Verdict::Outdated) && self.note_news(news) {
+        if (queue_status.is_some() || verdict != Verdict::Outdated)
+            && self.note_queue_status(queue_status)
+        {
             self.asking = Timer::default();
         }
 
@@ -306,7 +310,7 @@ impl Machine {
                 }
 
                 let has_passed = self.passed.take().is_some();
-                if self.news.is_some() {
+                if self.queue_status.is_some() {
                     // Allow the next request for a turn at once. The report that the cluster has
                     // just accepted may have removed this host from the queue.
                     self.asking = Timer::default();
@@ -336,7 +340,7 @@ impl Machine {
         let kind = std::mem::discriminant(&obstacle);
         let same = self.obstacle.take().filter(|(old, _)| {
             std::mem::discriminant(old) == kind
-                && (self.news.is_none() || old.host() == obstacle.host())
+                && (self.queue_status.is_none() || old.host() == obstacle.host())
         });
         let since = same.map_or(now, |(_, since)| since);
 
@@ -344,8 +348,9 @@ impl Machine {
         // For example, it must poll if another machine holds the turn under the same host name,
         // because that turn can time out without a notification.
         let is_watched = !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
-            && self.news.as_ref().is_some_and(|news| {
-                news.is_drained || !matches!(news.place, QueuePlace::Absent | QueuePlace::Ready)
+            && self.queue_status.as_ref().is_some_and(|queue_status| {
+                queue_status.is_drained
+                    || !matches!(queue_status.place, QueuePlace::Absent | QueuePlace::Ready)
             });
         self.asking = Timer::until(if !is_watched {
             now + if is_halted { PAUSE } else { POLL_INTERVAL }

@@ -15,7 +15,7 @@ impl Machine {
     }
 
     /// Returns whether the only work due at `time` is to resend the report that the host is up to date.
-    pub(crate) fn only_repeats_at(&self, time: Instant) -> bool {
+    pub(crate) fn is_only_resend_due_at(&self, time: Instant) -> bool {
         let Some((RolloutStep::Applied { view }, repeat_at)) = &self.reported else {
             return false;
         };

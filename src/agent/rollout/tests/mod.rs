@@ -84,7 +84,7 @@ fn a_host_fails_visibly_without_the_cluster_and_waits_only_so_long_for_another()
         machine.responded(
             Ok::<_, String>(Response {
                 revision: 3,
-                news: None,
+                queue_status: None,
                 blocker: None,
                 verdict,
             }),
@@ -104,7 +104,7 @@ fn a_host_returns_its_turn_also_if_the_keys_have_changed_meanwhile() {
     let accepted = || {
         Ok::<_, String>(Response {
             revision: 3,
-            news: None,
+            queue_status: None,
             blocker: None,
             verdict: Verdict::Accepted,
         })

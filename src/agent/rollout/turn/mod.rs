@@ -33,7 +33,7 @@ const WITHHELD_PAUSE: Duration = Duration::from_millis(200);
 
 /// The interval at which a host asks the cluster whether it still holds its turn, while it waits
 /// for its services to be withdrawn.
-const TERMS_LIFETIME: Duration = Duration::from_secs(5);
+const TURN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The maximum time that a turn waits for a connected announcer to remove its service's key.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -255,9 +255,9 @@ impl Turn {
             (Verdict::Wait(obstacle), None) => self.refusal = Some(obstacle.to_string()),
             (Verdict::Accepted, _) => {
                 let terms = response
-                    .news
+                    .queue_status
                     .as_ref()
-                    .and_then(|news| news.terms.clone())
+                    .and_then(|queue_status| queue_status.terms.clone())
                     .unwrap_or_default();
                 self.confirmed_at = now;
                 self.plan.is_overridden = terms.is_overridden;
@@ -405,7 +405,7 @@ impl Turn {
 
         // Ask the cluster to confirm the turn again if the last confirmation is old. In the
         // meantime, other instances may have failed, or the rollout may have halted.
-        let are_terms_stale = self.now >= self.confirmed_at + TERMS_LIFETIME;
+        let are_terms_stale = self.now >= self.confirmed_at + TURN_CHECK_INTERVAL;
         if are_terms_stale && !self.plan.is_rollback && self.withdrawn().next().is_some() {
             return self.start(TurnAction::Confirm);
         }

@@ -80,12 +80,12 @@ impl Host {
             terms.replaceable.push("services/web/a".into());
         }
 
-        let news = Some(QueueStatus {
+        let queue_status = Some(QueueStatus {
             terms: Some(terms),
             ..QueueStatus::default()
         });
         Response {
-            news,
+            queue_status,
             ..Response::new(1, Verdict::Accepted)
         }
     }

@@ -38,8 +38,9 @@ pub(super) fn set_drain(
         _ if !begins => Answer::accepted(),
         Cause::Operator => Queue::new(state, &|directory| evidence.list_keys(directory))
             .check_drain(host, drain.is_forced),
-        // Only hosts with release 0.2.0 request a reboot as a plain drain. Run the usual safety
-        // checks, then remove the request from the reboot queue, which those hosts do not support.
+        // Only 0.2.0 hosts ask to reboot with a drain request. `admit_reboot` queues the reboot and
+        // checks that it is safe. Remove the queue entry afterwards, because those hosts do not
+        // support queued reboots.
         Cause::Reboot => {
             let answer = admit_reboot(state, evidence, drain, true);
             state.update_host(host, |record| record.reboot = None);

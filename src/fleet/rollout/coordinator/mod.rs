@@ -72,7 +72,7 @@ pub(crate) struct Coordinator {
 #[derive(Debug)]
 pub(crate) struct Decision {
     /// The response to send once `state` is committed. The requester's queue status
-    /// (`response.news`) is not filled in yet.
+    /// (`response.queue_status`) is not filled in yet.
     pub(crate) response: Response,
     /// The updated records to commit, or `None` if nothing changed.
     pub(crate) state: Option<FleetState>,

@@ -110,8 +110,8 @@ impl<'a> TurnQueue<'a> {
         self.verdicts.get(&(host, group))?.clone()
     }
 
-    /// Returns the news for a hook, or for a reboot.
-    pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> QueueStatus {
+    /// Returns the queue status for a hook, or for a reboot.
+    pub(crate) fn queue_status(&self, host: &str, group: Option<&Group>) -> QueueStatus {
         let rollout = group.and_then(|group| self.records.rollouts.get(group));
         let hook = rollout.and_then(|rollout| Some((rollout, rollout.hosts.get(host)?)));
         QueueStatus {

@@ -91,7 +91,7 @@ struct Host {
     /// The number of its current action; results of others are void.
     ticket: u64,
     is_asleep: bool,
-    has_news: bool,
+    has_queue_status: bool,
     paused_until: u64,
     /// The position in the history that it has rendered.
     position: usize,
@@ -249,7 +249,7 @@ impl World {
                 Event::Continue(host, ticket, finished) => self.resume(host, ticket, finished)?,
                 Event::Deliver(change, waiter) => self.deliver(change, waiter)?,
                 Event::Notify(host) => {
-                    self.hosts[host].has_news = true;
+                    self.hosts[host].has_queue_status = true;
                     if self.hosts[host].is_asleep {
                         self.finish_after(host, 0, Finished::Sleep);
                     }
@@ -397,7 +397,7 @@ impl World {
             recursive: true,
         };
         host.machine = Some(Machine::new(options, host.progress.clone()));
-        host.has_news = false;
+        host.has_queue_status = false;
         self.finish_after(number, 0, Finished::Sleep);
         // The keys can be read a little later.
         self.schedule(50, Event::Notify(number));

@@ -88,7 +88,7 @@ impl World {
         let now = self.start + Duration::from_millis(self.now);
         let host = &mut self.hosts[number];
         let machine = host.machine.as_mut().expect("running");
-        if std::mem::take(&mut host.has_news) {
+        if std::mem::take(&mut host.has_queue_status) {
             host.position = self.history.len() - 1;
             let (index, value) = self.history[host.position];
             let facts = HookFacts {

@@ -227,10 +227,10 @@ impl Replica {
 
 impl MemberView<'_> {
     /// Returns the status of a hook, which cluster version 4 does not have.
-    pub(super) fn news(&self, host: &str, group: &Group) -> Option<QueueStatus> {
+    pub(super) fn queue_status(&self, host: &str, group: &Group) -> Option<QueueStatus> {
         match self {
             Self::Version4(_) => None,
-            Self::Version5(_, queue) => Some(queue.news(host, Some(group))),
+            Self::Version5(_, queue) => Some(queue.queue_status(host, Some(group))),
             Self::Version6(state, queue) => {
                 let last_good = state
                     .participant(host, group)
@@ -242,7 +242,7 @@ impl MemberView<'_> {
                         .get(group)
                         .and_then(Rollout::find_proven)
                         .map(|view| view.state.clone()),
-                    ..queue.news(host, Some(group))
+                    ..queue.queue_status(host, Some(group))
                 })
             }
         }

@@ -64,10 +64,10 @@ impl World {
             && !self.happens(50, "lost response")
         {
             if response.verdict != Verdict::Outdated {
-                response.news = self
+                response.queue_status = self
                     .records
                     .view(&|_| Vec::new())
-                    .news(&name(host), &group());
+                    .queue_status(&name(host), &group());
             }
             self.schedule(
                 5,
@@ -77,7 +77,7 @@ impl World {
         Ok(())
     }
 
-    /// Lets the leader decide on its timer, and wakes the hosts whose news differ.
+    /// Lets the leader decide on its timer, and wakes the hosts whose queue status differs.
     pub(super) fn tick(&mut self) {
         self.schedule(500, Event::Tick);
         if self.now < self.quorum_at || self.records.version() == 4 {
@@ -91,10 +91,12 @@ impl World {
             let host = &mut self.hosts[number];
             if host.is_asleep
                 && let Some(machine) = &mut host.machine
-                && let Some(news) = member.news(&name(number), &group())
-                && machine.news().is_some_and(|known| news.differs_from(known))
+                && let Some(queue_status) = member.queue_status(&name(number), &group())
+                && machine
+                    .queue_status()
+                    .is_some_and(|known| queue_status.differs_from(known))
             {
-                machine.hear(news, self.start + Duration::from_millis(self.now));
+                machine.hear(queue_status, self.start + Duration::from_millis(self.now));
                 self.finish_after(number, 0, Finished::Sleep);
             }
         }

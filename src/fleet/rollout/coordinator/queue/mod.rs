@@ -104,7 +104,7 @@ impl<'a> Queue<'a> {
     }
 
     /// Returns the queue status of the host's hook in `group`, or of its reboot if `group` is `None`.
-    pub(crate) fn news(&self, host: &str, group: Option<&Group>) -> QueueStatus {
+    pub(crate) fn queue_status(&self, host: &str, group: Option<&Group>) -> QueueStatus {
         let rollout = group.and_then(|group| self.state.rollouts.get(group));
         let hook = rollout.and_then(|rollout| Some((rollout, rollout.participants.get(host)?)));
 

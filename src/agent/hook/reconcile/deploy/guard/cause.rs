@@ -77,8 +77,9 @@ impl Guard {
     /// Reports a failure, with lines from the systemd journal, if the cluster has seen a service go
     /// down after this host completed its turn.
     pub(super) async fn report_lost_service(&mut self) {
-        let news = self.machine.news();
-        let is_lost = news.is_some_and(|news| news.has_lost_service == Some(true));
+        let queue_status = self.machine.queue_status();
+        let is_lost =
+            queue_status.is_some_and(|queue_status| queue_status.has_lost_service == Some(true));
         let was_reported = std::mem::replace(&mut self.cause.has_reported_loss, is_lost);
         if !is_lost || was_reported {
             return;

@@ -25,7 +25,7 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// The reason why an idle hook stopped waiting for an update from the rollout queue.
 enum Wakeup {
     Due,
-    News(Box<QueueStatus>),
+    StatusChanged(Box<QueueStatus>),
     Failed,
 }
 
@@ -41,13 +41,13 @@ impl Guard {
             },
             Some(_) | None => tokio::select! {
                 () = sleep_until(until) => Wakeup::Due,
-                news = self.watch_turn() => news.map(Box::new).map_or(Wakeup::Failed, Wakeup::News),
+                queue_status = self.watch_turn() => queue_status.map(Box::new).map_or(Wakeup::Failed, Wakeup::StatusChanged),
             },
         };
 
         match wakeup {
             Wakeup::Due => {}
-            Wakeup::News(news) => self.machine.hear(*news, Instant::now()),
+            Wakeup::StatusChanged(queue_status) => self.machine.hear(*queue_status, Instant::now()),
             Wakeup::Failed => self.machine.repeat(Instant::now()),
         }
     }
@@ -62,7 +62,9 @@ impl Guard {
         let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
         let reads_all = matches!(gap, None | Some(Gap::Key));
 
-        has_daemon && reads_all && until.is_some_and(|time| self.machine.only_repeats_at(time))
+        has_daemon
+            && reads_all
+            && until.is_some_and(|time| self.machine.is_only_resend_due_at(time))
     }
 
     /// Long-polls until the hook's status in the rollout queue changes.
@@ -70,7 +72,8 @@ impl Guard {
     /// If the member ends the poll without a change, returns `Wakeup::Due`, so that the hook
     /// resends its report. Members older than 0.4.0 end the poll after 30 s.
     async fn watch_while_idle(&self) -> Wakeup {
-        let Some((registration, known)) = self.registration.as_ref().zip(self.machine.news())
+        let Some((registration, known)) =
+            self.registration.as_ref().zip(self.machine.queue_status())
         else {
             return Wakeup::Due;
         };
@@ -88,7 +91,9 @@ impl Guard {
             .watch_idle_turn(&registration.group, &known);
 
         match timeout(WATCH_TIMEOUT, Box::pin(watching)).await {
-            Ok(Ok(news)) if news.differs_from(&known) => Wakeup::News(Box::new(news)),
+            Ok(Ok(queue_status)) if queue_status.differs_from(&known) => {
+                Wakeup::StatusChanged(Box::new(queue_status))
+            }
             Ok(Ok(_)) => Wakeup::Due,
             Ok(Err(_)) | Err(_) => {
                 sleep_until(Some(earliest)).await;

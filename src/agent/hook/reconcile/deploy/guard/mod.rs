@@ -142,9 +142,10 @@ impl Guard {
 
         loop {
             Box::pin(self.note_drift()).await;
-            if let Some(news) = self.machine.news() {
-                self.probe
-                    .send_if_modified(|probe| std::mem::replace(probe, news.probe) != news.probe);
+            if let Some(queue_status) = self.machine.queue_status() {
+                self.probe.send_if_modified(|probe| {
+                    std::mem::replace(probe, queue_status.probe) != queue_status.probe
+                });
             }
 
             if targets.has_changed().unwrap_or(false) {

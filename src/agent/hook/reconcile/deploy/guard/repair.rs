@@ -20,7 +20,7 @@ impl Guard {
             )
         };
         if self.is_unchecked
-            && self.machine.news().is_some()
+            && self.machine.queue_status().is_some()
             && is_blocked()
             && self.claims.get().is_some()
             && !self.attempt.record.has_never_passed()

@@ -119,7 +119,7 @@ impl Guard {
     /// Returns the parameters for running a rollback. A rollback does not wait for the
     /// `healthy-for` period.
     pub(super) fn to_terms(&self) -> TrialTerms {
-        let has_shared_queue = self.machine.news().is_some();
+        let has_shared_queue = self.machine.queue_status().is_some();
         let present = if has_shared_queue || self.registration.is_none() {
             self.turn.deferred.as_ref().or(self.prepared.as_ref())
         } else {
@@ -130,10 +130,13 @@ impl Guard {
             is_rollback: true,
             granted: self
                 .machine
-                .news()
-                .and_then(|news| news.terms.clone())
+                .queue_status()
+                .and_then(|queue_status| queue_status.terms.clone())
                 .unwrap_or_default(),
-            proven: self.machine.news().and_then(|news| news.proven.clone()),
+            proven: self
+                .machine
+                .queue_status()
+                .and_then(|queue_status| queue_status.proven.clone()),
             undoes_change: false,
             skips_verify: self.find_verify_failure().is_some(),
             confirmation: None,
@@ -150,7 +153,11 @@ impl Guard {
         let terms = self.to_terms();
 
         let mut default_hold = Duration::ZERO;
-        if let Some(skips_hold) = self.machine.news().map(|news| news.skips_hold) {
+        if let Some(skips_hold) = self
+            .machine
+            .queue_status()
+            .map(|queue_status| queue_status.skips_hold)
+        {
             let must_withdraw =
                 self.attempt.plan.withholds() && !terms.granted.replaceable.is_empty();
             self.note_services(must_withdraw).await?;
@@ -257,7 +264,7 @@ impl Guard {
     /// never needs a turn.
     pub(super) async fn probe_liveness(&mut self) {
         let attempt = &self.attempt;
-        let has_shared_queue = self.machine.news().is_some()
+        let has_shared_queue = self.machine.queue_status().is_some()
             || !matches!(timeout(REQUEST_TIMEOUT, attempt.client.fetch_own_records()).await, Ok(Ok(records)) if !records.has_shared_queue);
 
         if has_shared_queue {
@@ -281,7 +288,8 @@ impl Guard {
     ///
     /// Waits forever if no queue status is known, which is always the case below cluster version 5.
     pub(super) async fn watch_turn(&self) -> Option<QueueStatus> {
-        let Some((registration, known)) = self.registration.as_ref().zip(self.machine.news())
+        let Some((registration, known)) =
+            self.registration.as_ref().zip(self.machine.queue_status())
         else {
             return std::future::pending().await;
         };
@@ -297,16 +305,19 @@ impl Guard {
                 .attempt
                 .client
                 .watch_turn(Some(&registration.group), known);
-            let news = timeout(WATCH_TIMEOUT, watching)
+            let queue_status = timeout(WATCH_TIMEOUT, watching)
                 .await
                 .ok()
                 .and_then(Result::ok);
-            if news.as_ref().is_some_and(|news| news.differs_from(known)) {
-                return news;
+            if queue_status
+                .as_ref()
+                .is_some_and(|queue_status| queue_status.differs_from(known))
+            {
+                return queue_status;
             }
 
             sleep_until(earliest.into()).await;
-            news?;
+            queue_status?;
         }
     }
 
@@ -324,7 +335,8 @@ impl Guard {
             }
             RolloutStep::Failed { .. } => self.describe_failure(facts),
             RolloutStep::Applied { view }
-                if self.find_verify_failure().is_some() && self.machine.news().is_some() =>
+                if self.find_verify_failure().is_some()
+                    && self.machine.queue_status().is_some() =>
             {
                 request.step = RolloutStep::Unable {
                     view: view.clone(),
@@ -334,7 +346,7 @@ impl Guard {
             RolloutStep::Applied { view }
                 if self.turn.sources.is_outdated
                     && !facts.has_held
-                    && self.machine.news().is_some() =>
+                    && self.machine.queue_status().is_some() =>
             {
                 request.step = RolloutStep::Unable {
                     view: view.clone(),
@@ -419,7 +431,10 @@ impl Guard {
             return self.observe().await;
         }
 
-        let good = self.machine.news().and_then(|news| news.last_good.clone());
+        let good = self
+            .machine
+            .queue_status()
+            .and_then(|queue_status| queue_status.last_good.clone());
         let plan = &self.attempt.plan;
         let client = &self.attempt.client;
         let Some(good) = good else {

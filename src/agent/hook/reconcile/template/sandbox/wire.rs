@@ -1,9 +1,9 @@
 //! The messages between the parent process and the sandboxed child that renders templates. Each
 //! message is a frame: a length, followed by that many bytes.
 //!
-//! The parent sends a job and a `PageIndex`, which tells the child which page of keys to request
-//! when a template reads a key. The parent then reads replies until every template is rendered or
-//! one fails.
+//! The child fetches keys from the parent on demand, in batches called pages. The parent first
+//! sends the job and a `PageIndex`, which maps keys to pages. It then reads replies until every
+//! template is rendered or one fails.
 
 use std::io::{self, Read, Write};
 

@@ -53,14 +53,14 @@ impl Fleet {
         if verdict != Verdict::Accepted && revision != before {
             verdict = Verdict::Outdated;
         }
-        let news = (verdict != Verdict::Outdated)
+        let queue_status = (verdict != Verdict::Outdated)
             .then(|| self.serve_watches(Some(number)))
             .flatten();
         if let Some(action) = action {
             let response = Finished::Send(Ok(Response {
                 revision,
                 verdict,
-                news,
+                queue_status,
                 blocker: None,
             }));
             self.schedule(5, FleetEvent::Continue(number, action, response));
@@ -68,24 +68,28 @@ impl Fleet {
         Ok(())
     }
 
-    /// Wakes the hooks whose news differ, and returns the news for one that has sent a step. As at a member, a waiter
+    /// Wakes the hooks whose queue status differs, and returns the queue status for one that has sent a step. As at a member, a waiter
     /// hears only later that another goes first.
     pub(super) fn serve_watches(&mut self, sender: Option<usize>) -> Option<QueueStatus> {
         let (announced, now) = (|_: &str| self.list_announced(), self.instant());
         let queue = TurnQueue::new(&self.records, &announced);
         let read = |hook: &FleetHook| {
-            queue.news(&name(hook.host), Some(&self.rollouts[hook.rollout].group))
+            queue.queue_status(&name(hook.host), Some(&self.rollouts[hook.rollout].group))
         };
         let own = sender.map(|number| read(&self.hooks[number]));
         let woken = Vec::from_iter(self.hooks.iter().enumerate().filter_map(|(number, hook)| {
-            let known = hook.machine.as_ref()?.news().filter(|_| hook.is_asleep)?;
-            let news =
+            let known = hook
+                .machine
+                .as_ref()?
+                .queue_status()
+                .filter(|_| hook.is_asleep)?;
+            let queue_status =
                 (sender.is_none() || known.place != QueuePlace::Absent).then(|| read(hook))?;
-            let is_early = sender.is_some() && news.place == QueuePlace::Preceded;
-            (news.differs_from(known) && !is_early).then_some((number, news))
+            let is_early = sender.is_some() && queue_status.place == QueuePlace::Preceded;
+            (queue_status.differs_from(known) && !is_early).then_some((number, queue_status))
         }));
-        for (number, news) in woken {
-            self.hooks[number].machine.as_mut()?.hear(news, now);
+        for (number, queue_status) in woken {
+            self.hooks[number].machine.as_mut()?.hear(queue_status, now);
             self.wake(number);
         }
         own

@@ -125,7 +125,9 @@ impl Fleet {
             Action::Apply => {
                 let (value, skips_hold) = (
                     hook.target,
-                    machine.news().is_some_and(|news| news.skips_hold),
+                    machine
+                        .queue_status()
+                        .is_some_and(|queue_status| queue_status.skips_hold),
                 );
                 if skips_hold && value % 10 == DIES_LATE {
                     return Err(format!("{value} is not held, and dies after its turn"));

@@ -26,7 +26,7 @@ pub(super) struct Cluster {
     /// The records of each host, as any member lists them.
     pub(super) own_records: Vec<OwnRecords>,
     /// The status of each hook. It is empty if it must be computed again.
-    news: Vec<Option<QueueStatus>>,
+    queue_status: Vec<Option<QueueStatus>>,
     pub(super) network: Vec<Message>,
     in_flight: Option<(Proposal, Option<Message>)>,
     next_tick: Millis,
@@ -61,7 +61,7 @@ impl Cluster {
             reports: BTreeMap::new(),
             hook_reports: HookReports::default(),
             own_records: Vec::new(),
-            news: Vec::new(),
+            queue_status: Vec::new(),
             network: Vec::new(),
             in_flight: None,
             next_tick: 0,
@@ -69,7 +69,7 @@ impl Cluster {
     }
 
     pub(super) fn note_key_change(&mut self) {
-        self.news.clear();
+        self.queue_status.clear();
         self.next_tick = 0;
     }
 
@@ -178,27 +178,27 @@ impl World {
             .map(|host| replica.own(&host.name))
             .collect();
         self.cluster.replica = replica;
-        self.cluster.news.clear();
+        self.cluster.queue_status.clear();
     }
 
-    pub(super) fn read_news(&mut self, hook: usize) -> Option<QueueStatus> {
-        if self.cluster.news.is_empty() {
+    pub(super) fn read_queue_status(&mut self, hook: usize) -> Option<QueueStatus> {
+        if self.cluster.queue_status.is_empty() {
             let list_keys = |directory: &str| self.list_keys(directory);
             let member = self.cluster.replica.view(&list_keys);
-            let news = self
+            let queue_status = self
                 .hooks
                 .iter()
                 .map(|hook| {
-                    member.news(
+                    member.queue_status(
                         &self.hosts[hook.host].name,
                         &self.deployments[hook.deployment].group,
                     )
                 })
                 .collect();
             drop(member);
-            self.cluster.news = news;
+            self.cluster.queue_status = queue_status;
         }
-        self.cluster.news[hook].clone()
+        self.cluster.queue_status[hook].clone()
     }
 
     pub(super) fn read_overview(&self) -> Overview {
@@ -343,7 +343,7 @@ impl World {
         match message.map(|message| message.sender) {
             Some(Sender::Hook { hook, request, .. }) if !self.happens(30, "lost response") => {
                 if response.verdict != Verdict::Outdated {
-                    response.news = self.read_news(hook);
+                    response.queue_status = self.read_queue_status(hook);
                 }
                 self.answer_hook(hook, request, response);
             }

@@ -132,14 +132,14 @@ impl World {
             return turn.confirmed(Some(&response), now);
         }
         if self.hosts[hook.host].release == Release::Oldest {
-            response.news = None;
+            response.queue_status = None;
         }
 
         let is_halted = matches!(response.verdict, Verdict::Wait(Obstacle::Halted { .. }));
         let last_good = response
-            .news
+            .queue_status
             .as_ref()
-            .and_then(|news| news.last_good.clone());
+            .and_then(|queue_status| queue_status.last_good.clone());
         hook.machine().responded(Ok::<_, &str>(response), now);
 
         // During a halt, a new host reads the values that the fleet runs from the history.
@@ -242,13 +242,13 @@ impl World {
         }
 
         let now = self.instant();
-        if let Some(news) = self.read_news(id)
+        if let Some(queue_status) = self.read_queue_status(id)
             && self.hooks[id]
                 .machine()
-                .news()
-                .is_some_and(|known| news.differs_from(known))
+                .queue_status()
+                .is_some_and(|known| queue_status.differs_from(known))
         {
-            self.hooks[id].machine().hear(news, now);
+            self.hooks[id].machine().hear(queue_status, now);
         }
     }
 

@@ -23,7 +23,7 @@ pub(super) enum Release {
     Current,
     /// 0.3.0, which knows neither `services` nor followers.
     Previous,
-    /// 0.2.0, which also has no hold, gets no news, and here sends no reports.
+    /// 0.2.0, which also has no hold, gets no queue status, and here sends no reports.
     Oldest,
 }
 

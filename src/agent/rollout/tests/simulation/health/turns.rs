@@ -49,7 +49,11 @@ impl World {
         }
 
         let mut hold = 0;
-        if let Some(skips_hold) = self.hooks[id].machine().news().map(|news| news.skips_hold) {
+        if let Some(skips_hold) = self.hooks[id]
+            .machine()
+            .queue_status()
+            .map(|queue_status| queue_status.skips_hold)
+        {
             let default = if skips_hold { 0 } else { DEFAULT_HOLD };
             hold = self.deployments[self.hooks[id].deployment]
                 .healthy_for
@@ -170,7 +174,10 @@ impl World {
     /// Drops the earlier files, unless they alone have the values that last succeeded on the whole rollout.
     fn keep_proven_files(&mut self, id: usize) {
         let hook = &mut self.hooks[id];
-        let proven = hook.machine().news().and_then(|news| news.proven.clone());
+        let proven = hook
+            .machine()
+            .queue_status()
+            .and_then(|queue_status| queue_status.proven.clone());
         let is_proven = |files: Config| Some(files.value.number.to_string()) == proven;
 
         let is_way_back = hook.earlier.is_some_and(is_proven)
@@ -216,8 +223,8 @@ impl World {
         }
         self.hooks[id]
             .machine()
-            .news()
-            .and_then(|news| news.terms.clone())
+            .queue_status()
+            .and_then(|queue_status| queue_status.terms.clone())
             .unwrap_or_default()
     }
 

@@ -271,7 +271,14 @@ impl StepTrust {
 impl QueueStatus {
     /// Returns whether this status differs from `other` in a way that the host must react to.
     pub(crate) fn differs_from(&self, other: &Self) -> bool {
-        let signals = |news: &Self| (news.probe, news.is_drained, news.is_behind, news.place);
+        let signals = |queue_status: &Self| {
+            (
+                queue_status.probe,
+                queue_status.is_drained,
+                queue_status.is_behind,
+                queue_status.place,
+            )
+        };
         let losses = self.has_lost_service.zip(other.has_lost_service);
         signals(self) != signals(other) || losses.is_some_and(|(own, other)| own != other)
     }

@@ -26,7 +26,7 @@ const TIMER_LINKS: [&str; 2] = [
     "/run/systemd/units/invocation:etcd-backup.timer",
 ];
 
-/// The file that systemd touches when the timer elapses.
+/// The file that systemd touches each time that `etcd-backup.timer` fires.
 const TIMER_STAMP: &str = "/var/lib/systemd/timers/stamp-etcd-backup.timer";
 
 /// The default age at which a backup is overdue: one day, plus the timer's random delay, plus an hour of margin.

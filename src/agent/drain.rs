@@ -74,15 +74,16 @@ impl From<&HostDrains> for HostState {
 
 /// A watcher that tracks whether this host is drained, and notifies subscribers of changes.
 pub(crate) struct DrainWatch {
-    /// The daemon to ask about drains, or `None` if drains do not apply.
+    /// The local daemon to ask about drains. `None` if there is no local daemon, or if this watcher
+    /// is disabled.
     daemon: Option<Daemon>,
     state: watch::Sender<HostState>,
     /// The name of this host, once it is known. The mutex also lets only one drain check run at a
     /// time, so that an older result cannot replace a newer result.
     name: Mutex<Option<String>>,
-    /// The revision at which any drain last changed. The daemon reports this revision with each TTL
-    /// renewal of the announced key. As long as the revision stays the same, the drain state need
-    /// not be read again.
+    /// The revision at which any host's drain last changed. The daemon includes this revision in
+    /// its response to each TTL renewal of the announced key. An unchanged revision confirms that
+    /// `state` is still current, which saves reading it again.
     confirmations: watch::Sender<u64>,
     /// A guard that prints the "drain has no effect" warning only once. `None` suppresses the warning.
     warning: Option<Once>,
@@ -263,11 +264,11 @@ impl DrainWatch {
             .await;
     }
 
-    /// Records the revision at which any host's drain last changed. The daemon reports this
-    /// revision in its response to each TTL renewal.
+    /// Records the revision at which the drain state of any host last changed. The daemon reports
+    /// this revision in its response to each TTL renewal.
     ///
-    /// This call postpones the next poll of the drain state, so pass only a revision that was just
-    /// received.
+    /// A newer revision triggers a read of this host's drain state. An unchanged revision postpones
+    /// the next read, so pass only a revision that was just received.
     pub(crate) fn confirm(&self, revision: u64) {
         self.confirmations.send_replace(revision);
     }
@@ -323,19 +324,21 @@ impl DrainWatch {
         let mut confirmations = self.confirmations.subscribe();
         loop {
             match self.read(daemon, CHECK_TIMEOUT).await {
-                // Use the long poll only as a signal to read again. Ignore its data, which may be
-                // stale if the member is lagging.
+                // Long-poll the daemon until the drains may have changed, and then read them again.
+                // Ignore the drains in the poll's own response, which may be stale if the member is
+                // lagging.
                 Ok(Checked::ByDaemon(HostDrains { revision, .. })) => {
                     let is_confirmed = confirmations.borrow_and_update().has_changed();
                     let poll = self.wait_for_change(&daemon.client, revision, is_confirmed);
                     tokio::join!(poll, sleep(RETRY_AFTER));
                 }
                 Ok(Checked::Inapplicable | Checked::Hidden(_)) => sleep(UNSUPPORTED_PAUSE).await,
-                // The local daemon is unreachable, but this process can work through other
-                // endpoints. Assume that the host is not drained.
+                // The drain state is still unknown, and the local daemon is unreachable. Assume
+                // that the host is not drained, so that this process can go on working through
+                // other endpoints.
                 //
-                // `check` does not make this assumption, because its timeout may be too short to
-                // tell a slow daemon from an unreachable one.
+                // `Self::check` does not make this assumption, because its timeout may be too short
+                // to tell a slow daemon from an unreachable one.
                 Err(_) if daemon.is_optional && self.state() == HostState::Unknown => {
                     self.state.send_replace(HostState::Active);
                 }
@@ -344,13 +347,14 @@ impl DrainWatch {
         }
     }
 
-    /// Waits until the host's drains may have changed since `revision`. Returns when any of these
-    /// happens:
+    /// Long-polls the daemon until the host's drains may have changed since `revision`.
     ///
-    /// - The long poll to the daemon ends.
-    /// - The response to an announcer's TTL renewal shows that a drain has changed since `revision`
-    ///   (see [`Self::confirm`]).
-    /// - No renewal response has arrived for [`POLL_TIMEOUT`].
+    /// The daemon also reports the drains' revision whenever an announcer renews its TTL (see
+    /// [`Self::confirm`]). In case the poll is lost, the wait also ends if such a report shows a
+    /// newer revision, or if none arrives for [`POLL_TIMEOUT`].
+    ///
+    /// Set `expects_confirmations` if those reports are arriving. The poll may then stay open for
+    /// minutes.
     async fn wait_for_change(&self, daemon: &Client, revision: u64, expects_confirmations: bool) {
         let mut confirmations = self.confirmations.subscribe();
         let confirming = async {

@@ -27,7 +27,8 @@ const ENTRIES_MAX: usize = 60;
 
 const LINE_BYTES_MAX: usize = 300;
 
-/// The maximum number of bytes to read per unit. A single journal entry can be as large as 48 KiB.
+/// The maximum number of bytes to read from one unit's journal. It leaves room for `ENTRIES_MAX`
+/// entries, each of which can be as large as 48 KiB.
 const READ_BYTES_MAX: u64 = 4 << 20;
 
 /// Returns each unit's last journal lines after the Unix time `since`, under a heading with the unit's name.

@@ -20,10 +20,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The time that announcers and locks need to resend their statuses to a restarted daemon, in milliseconds.
 const STATUS_DELAY_MS: i64 = 3000;
 
-/// The longest wait for a daemon that may be restarting.
+/// The maximum time to wait for the local daemon's report while the daemon may be restarting.
 const DAEMON_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An instance of a service on this host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LocalService {
     pub(crate) key: String,
@@ -136,7 +135,7 @@ pub(crate) async fn read_complete_report(client: &Client) -> io::Result<Report> 
     }
 }
 
-/// Lists the services in `report` that count as live:
+/// Lists the services in `report` that a rollout turn or a reboot must take into account:
 ///
 /// - Services that are announced, or whose announcer is waiting for the cluster.
 /// - Healthy services that are withdrawn only because of a drain.
@@ -177,7 +176,6 @@ pub(crate) async fn warn_of_unknown_names(names: &[String], announcers: &[Item])
     warnings
 }
 
-/// Returns the systemd unit that an announcer is bound to.
 pub(super) fn to_unit(announcer: &Item) -> Option<&str> {
     announcer.announcer.as_ref()?.unit.as_deref()
 }

@@ -94,7 +94,8 @@ pub(super) struct Announcer<'a, 'c, K> {
     sharing: SharedRenewal,
     /// The cluster id and store index at the last successful update, used to detect a restore from backup.
     sighting: StorePosition,
-    /// The watch for the removal of the announced key.
+    /// The watch on the announced key. It yields true when the key is removed, and false if the
+    /// watch fails.
     removal: Option<Pin<Box<dyn Future<Output = bool> + 'a>>>,
     /// The earliest time at which to react to the key's removal. It prevents a busy loop if another
     /// client keeps removing the key.
@@ -200,9 +201,9 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             let is_removed = removal.await;
             self.removal = None;
 
-            // Stop renewing the key through the local daemon's batches. Restarting the watch needs
-            // a current store index, which this announcer gets by reading and renewing the key
-            // itself.
+            // The watch has ended, and restarting it needs a current store index. The announcer
+            // gets that index when it reads and renews the key itself. So stop delegating the
+            // renewals to the local daemon.
             self.sharing.end();
             if is_removed {
                 sleep_until(self.next_reaction).await;
@@ -325,8 +326,9 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                 self.claim = Claim::default();
             }
 
-            // Restart the watch for the key's removal. If the key vanished because the cluster was
-            // restored from a backup, the old watch's index is invalid.
+            // Drop the watch for the key's removal, so that a new watch is started below. The key
+            // may have vanished because the cluster was restored from a backup, and a restore
+            // invalidates the old watch's index.
             self.removal = None;
             self.check_drain(keyspace).await?;
             // Check again whether a hook has suspended the service's announcement. A hook may have
@@ -353,11 +355,14 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         Ok(())
     }
 
-    /// Fails if the host is drained, or if its drain state is unknown.
+    /// Fails if the service must not be announced, because the host is drained or its drain state
+    /// is unknown.
     ///
-    /// If the drain state cannot be fetched, reads the announced key to test the connection, and
-    /// fails if that read fails. Then fetches the state once more, falling back to the last known
-    /// state.
+    /// If fetching the drain state fails, tests the connection by reading the service's key:
+    ///
+    /// - If the read fails too, returns its error.
+    /// - If the read succeeds, retries the fetch once. If the retry fails, uses the last known
+    ///   drain state.
     async fn check_drain(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
         let limit = self.parts.entry.request_timeout();
         let mut checked = self.parts.drain.check(limit).await;

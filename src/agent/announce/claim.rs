@@ -4,12 +4,14 @@
 //! key belongs to the announcer that wrote it last, and the other neither renews nor removes it.
 
 /// The minimum amount by which restoring a backup is assumed to advance the v2 index or v3
-/// revision. A restore derives both from the clock. The revision grows more slowly, so this value
-/// is one second's worth of revisions.
+/// revision. A restore derives both from the clock. This value is one second's worth of the
+/// revision, which is the slower of the two.
 ///
-/// After a restore, a key is assumed to come from the backup if its index is at least this far
-/// below the store's. In a busy cluster, the key of a running announcer can fall that far behind
-/// too. That announcer then loses its key, but writes it again at once.
+/// An announcer uses it to recognize a key that a restore has brought back, and that nobody renews:
+/// the key's index is at least this far below the store's.
+///
+/// In a busy cluster, a running announcer's key can be mistaken for a restored key. That announcer
+/// then loses its key, but writes it again at once.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The state in which an announcer finds its key when it reads it.
@@ -71,7 +73,7 @@ pub(crate) enum Action {
 /// The state from which an announcer decides whether to take ownership of its key.
 #[derive(Debug, Default)]
 pub(crate) struct Claim {
-    /// Whether the key was written since the service became healthy.
+    /// Whether this announcer has written the key since the service became healthy.
     is_made: bool,
     /// The highest remaining TTL seen on the key while another announcer owned it, in seconds. It
     /// is an estimate of that announcer's full TTL.

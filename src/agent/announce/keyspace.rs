@@ -24,7 +24,6 @@ pub(crate) struct Entry<'a> {
     pub(crate) stop_delay: Duration,
 }
 
-/// The reason why the key could not be announced or withdrawn.
 pub(super) enum AnnounceFailure {
     /// A transient failure, such as a cluster outage. A retry may succeed.
     Unavailable(String),

@@ -64,9 +64,11 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// The timeout for removing the key on shutdown. After the timeout, the key is left to expire.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The extra time allowed for removing the key if the announcer is stopped during a rollout turn
-/// while the cluster is unreachable. Without this wait, the service would restart while load
-/// balancers still use it.
+/// The extra time that a stopping announcer waits for an unreachable cluster during a rollout turn,
+/// in order to remove its key.
+///
+/// systemd stops the service only after its announcer has exited. The wait therefore keeps the
+/// service running while load balancers still send it traffic.
 const TURN_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A service to announce: the key to write, and the health check that must pass.
@@ -231,7 +233,6 @@ impl<'a> Service<'a> {
     }
 }
 
-/// The timeouts that apply while an announcer stops.
 #[derive(Default)]
 struct StopLimits {
     /// The extra time allowed for removing the key during a cluster outage, in addition to [`STOP_TIMEOUT`].

@@ -15,7 +15,6 @@ pub(crate) struct LastLine {
 }
 
 impl LastLine {
-    /// Processes the next chunk of the stream.
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         for &byte in bytes {
             if matches!(byte, b'\n' | b'\r') {

@@ -4,7 +4,6 @@ use std::ops::RangeInclusive;
 
 use crate::util::user_file::strip_comment;
 
-/// The prefix of the announcer's environment variables.
 const PREFIX: &str = "ETCD_ANNOUNCE_";
 
 /// The valid range of the TTL, the check interval and the check timeout, in seconds.
@@ -16,7 +15,6 @@ pub(crate) const DELAYS: RangeInclusive<u64> = 0..=3600;
 /// The valid range of `check-failures` and `check-successes`.
 pub(crate) const CHECKS: RangeInclusive<u64> = 1..=1000;
 
-/// The type of a setting's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Text,
@@ -46,7 +44,8 @@ pub(crate) const SETTINGS: [(&str, Kind); 12] = [
     ("ephemeral", Kind::Boolean),
 ];
 
-/// Returns the name of the environment variable for a setting.
+/// Returns the environment variable for a setting, such as `ETCD_ANNOUNCE_REDUNDANT` for
+/// `redundant`.
 pub(crate) fn variable(name: &str) -> String {
     let name = name.replace('-', "_").to_ascii_uppercase();
     format!("{PREFIX}{name}")

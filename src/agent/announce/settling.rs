@@ -59,9 +59,11 @@ pub(super) struct Settling<'a> {
     entry: Entry<'a>,
     status: &'a AnnouncerStatus<'a>,
     change: watch::Sender<Option<UnsettledChange>>,
-    /// The time from which [`FOLLOWER_STOP_TIMEOUT`] is measured while waiting for load balancers.
-    /// It is reset when the announced key changes, and whenever the cluster cannot report the load
-    /// balancers' progress.
+    /// The start of [`FOLLOWER_STOP_TIMEOUT`], which limits how long a stopping announcer waits for
+    /// load balancers.
+    ///
+    /// It is reset when the announced key changes. It is also reset whenever the cluster cannot
+    /// report the load balancers' progress, so that an outage does not use up the timeout.
     follower_wait_started: Cell<Instant>,
     /// Whether the announcer has stopped waiting for load balancers' hooks to apply the key change.
     /// Only the `stop-delay` is then left to wait for.

@@ -68,9 +68,10 @@ impl SharedRenewal {
         }
 
         match entry.limit(client, client.renew_shared(&renewal)).await? {
-            // Accept the renewal only if the cluster id is unchanged. A new id indicates a restore
-            // from backup. After a restore, the renewed index may belong to a different write, and
-            // the watch on the key must restart.
+            // A renewal identifies this announcer's last write by its index. After a restore from
+            // backup, that index may belong to a different write, and the watch on the key must
+            // restart. A restore changes the cluster id, so accept the renewal only if the id is
+            // unchanged.
             Ok(RenewalResponse::Renewed(receipt)) if client.cluster_id() == self.cluster_id => {
                 let delay = Duration::from_millis(receipt.next_ms).min(entry.ttl / 3);
                 self.due = Some(Instant::now() + delay);

@@ -90,7 +90,7 @@ impl<'a> AnnouncerStatus<'a> {
         self.update(|item| change(item.announcer.get_or_insert_default()));
     }
 
-    /// Sets the status line, and logs it if it has changed.
+    /// Sets the status line. If the line has changed, also logs it and sends it to systemd.
     pub(super) fn show(&self, line: String) {
         if line != *self.line.borrow() {
             stderr::line(&line);

@@ -18,7 +18,6 @@ use crate::fleet::report::StopCause;
 /// delays the removal of the announced key.
 const INQUIRY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The reason why the announcer received a stop signal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StopTrigger {
     Request,
@@ -78,8 +77,8 @@ async fn classify(
         _ => return None,
     };
 
-    // Check the service's dependencies too. If a dependency crashes, systemd stops the services
-    // that are bound to it. Without this check, that would look like a requested stop.
+    // systemd also queues a stop job if the service, or a unit that it is bound to, has crashed. To
+    // tell a crash from a requested stop, check that those units are still active.
     let mut unvisited = Vec::from_iter(service.into_iter().chain([announcer]).map(String::from));
     let mut visited = BTreeSet::new();
     while let Some(name) = unvisited.pop() {

@@ -11,7 +11,8 @@ use crate::client::{Answer, Client, Delete, Get, Node, Put, Request};
 const UNAUTHORIZED: u16 = 401;
 const NOT_FOUND: u16 = 404;
 
-/// The HTTP status codes for a missing key and for a failed compare-and-swap.
+/// The HTTP status codes which show that the announced key was removed (404), or was changed so
+/// that a conditional request failed (412).
 const CHANGED: [u16; 2] = [NOT_FOUND, 412];
 
 /// The result of this announcer's last attempt to write its key.
@@ -24,7 +25,7 @@ enum Written {
     At(u64),
 }
 
-/// The announced key in the v2 tree.
+/// A handle with which an announcer reads and writes its key through the v2 API.
 pub(super) struct Key<'a> {
     client: Arc<Client>,
     entry: Entry<'a>,

@@ -16,7 +16,7 @@ use crate::proto::{
     RangeRequest, RequestOp, ResponseHeader, TargetUnion, TxnRequest, WatchCreateRequest,
 };
 
-/// The announced key in the v3 keyspace.
+/// A handle with which an announcer reads and writes its key through the v3 API.
 pub(super) struct Key<'a> {
     client: Arc<Client>,
     entry: Entry<'a>,

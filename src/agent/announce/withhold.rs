@@ -1,7 +1,9 @@
-//! Leases with which a hook prevents its host's services from being announced during its turn in a rollout.
+//! Lease files, with which a hook tells its host's announcers not to announce their services during
+//! a rollout turn. They are unrelated to v3 leases.
 //!
-//! A lease is a file, so it needs neither the cluster nor the daemon, and also applies to announcers that start later. The hook
-//! renews the lease, and announcers ignore one that has expired. Nobody locks these files.
+//! A file needs neither the cluster nor the daemon, and also reaches announcers that start later.
+//! The files are not locked. Instead, the hook keeps renewing its lease, and announcers ignore a
+//! lease that has expired.
 
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io::{self, BufReader, ErrorKind};
@@ -73,9 +75,9 @@ impl Withholding {
     /// Writes a lease file that keeps the selected services from being announced. Replaces any
     /// earlier lease of this hook.
     ///
-    /// Even with an empty `selection`, the file tells announcers that a change is in progress. If
-    /// an announcer is then stopped during a cluster outage, it waits longer for the cluster to
-    /// return before it exits.
+    /// The file is useful even with an empty `selection`, because it tells announcers that a turn
+    /// is in progress. If the hook's command then stops an announcer during a cluster outage, the
+    /// announcer waits longer for a chance to remove its key.
     ///
     /// # Errors
     ///
@@ -167,7 +169,8 @@ pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
     })
 }
 
-/// Reads the lease files, sorted by hook name. Skips invalid and expired files.
+/// Reads the lease files with which hooks keep services from being announced, sorted by hook name.
+/// Skips invalid and expired files.
 pub(super) fn list_leases(directory: &Path) -> Vec<Lease> {
     if !is_protected_directory(directory) {
         return Vec::new();

@@ -65,7 +65,6 @@ pub(crate) struct CommandSpec {
     pub(crate) user: Option<User>,
     /// Whether the event is written to the command's stdin, as JSON.
     pub(crate) json: bool,
-    /// The time after which the command is terminated.
     pub(crate) timeout: Option<Duration>,
 }
 
@@ -82,7 +81,6 @@ pub(super) struct Input {
     pub(super) tail: Option<OutputTail>,
 }
 
-/// The reason why a command cannot currently be executed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum CommandMissing {
     #[error("command {0} is not executable")]

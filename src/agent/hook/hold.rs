@@ -50,8 +50,9 @@ pub(super) fn report(
     });
 
     let Some(hold) = hold else {
-        // Remove the marker file that `hook accept` wrote. Ignore errors: the marker names one
-        // cluster, so a leftover marker cannot approve a different cluster later.
+        // The hook is not on hold, so remove any marker file with which `hook accept` approved a
+        // new cluster. Ignore errors: the marker names that cluster, so a leftover marker cannot
+        // approve a different one.
         let _ = fs::remove_file(state.with_extension(ACCEPT));
         if before.is_some() {
             print(Some(name), "no longer held; following the cluster");
@@ -72,10 +73,11 @@ pub(super) fn report(
     }
 }
 
-/// Resumes hooks that are on hold because the cluster was replaced, so that they apply the new
-/// cluster's keys. Returns the names of the resumed hooks.
+/// Allows hooks to apply the keys of a new cluster. A hook goes on hold when its cluster is
+/// replaced, and resumes once it finds the marker file that this function writes to the state
+/// `directory`.
 ///
-/// An empty `names` selects all hooks in the state `directory` that are on hold.
+/// An empty `names` selects all hooks that are on hold. Returns the names of the selected hooks.
 pub(crate) fn accept_cluster(
     directory: &Path,
     names: &[String],

@@ -91,7 +91,7 @@ async fn read_node(
 }
 
 /// Returns the store's index, and a synthetic `set` event for each existing v2 key, oldest first.
-/// Retries a few times while the index is below `at_least`.
+/// If the member's index is below `at_least`, retries a few times to let the member catch up.
 ///
 /// # Errors
 ///

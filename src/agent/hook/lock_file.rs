@@ -23,8 +23,10 @@ pub(super) fn lock(path: &Path) -> Result<File, TryLockError> {
         let metadata = file.metadata().map_err(TryLockError::Error)?;
         let locked = file.try_lock();
 
-        // Replace the lock file if other users can open it, as they could in releases up to 0.3.0.
-        // `chmod` is not enough, because it does not affect descriptors that are already open.
+        // Releases up to 0.3.0 created lock files that other users can open. Replace such a file,
+        // because any user could lock it and block the hook. `chmod` is not enough, because it does
+        // not affect descriptors that are already open.
+        //
         // Replace the file only once, to avoid an endless loop on a file system that ignores modes.
         let is_exposed = metadata.mode() & 0o077 != 0 && !has_replaced;
         let must_replace = is_exposed && (locked.is_ok() || is_held_by_reader(&metadata));
@@ -46,8 +48,8 @@ fn has_file_at(path: &Path, file: &Metadata) -> bool {
     fs::metadata(path).is_ok_and(|found| found.dev() == file.dev() && found.ino() == file.ino())
 }
 
-/// Returns whether the lock's holder opened the file read-only, and so cannot be another hook
-/// process.
+/// Returns whether the lock's holder opened the file read-only. Hooks always open it for writing,
+/// so such a holder is some other program, and the caller may replace the lock file.
 ///
 /// This is inferred from `/proc`: some process has the file open read-only, and only the caller has
 /// it open for writing.

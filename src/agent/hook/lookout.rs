@@ -1,9 +1,10 @@
 //! Warns in the log and in the hook's status when a running hook cannot see some keys. The possible
 //! causes are:
 //!
-//! - The hook may not read the keys.
+//! - The hook lacks permission to read the keys.
 //! - The keys have names that the hook cannot use.
-//! - The keys are in the other keyspace (v2 or v3), or differ by a leading slash.
+//! - The keys are in the other keyspace (v2 or v3).
+//! - The keys' names have a leading slash and the watched key does not, or vice versa.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -86,7 +87,8 @@ impl Lookout {
             .send_if_modified(|known| std::mem::replace(known, is_empty) != is_empty);
     }
 
-    /// Sets or clears the warning about unreadable keys, according to `coverage`.
+    /// Sets or clears the warning about unreadable keys. `coverage` says which of the watched keys
+    /// the hook may read.
     pub(super) fn set_coverage(&self, coverage: Coverage) {
         self.set_unreadable(coverage.describe(&self.reporter.subjects[0]));
     }
@@ -110,9 +112,9 @@ impl Drop for Lookout {
 }
 
 impl Reporter {
-    /// While the hook finds no keys, periodically checks whether they were written to the wrong
-    /// place. Looks in the other keyspace, and under the watched key with its leading slash added
-    /// or removed.
+    /// Warns if the hook's keys seem to have been written to the wrong place. While the hook finds
+    /// no keys, periodically looks for them in the other keyspace, and under the watched key with
+    /// its leading slash added or removed.
     async fn search(self, client: Arc<Client>, mut is_empty: watch::Receiver<bool>) {
         while is_empty.wait_for(|is_empty| *is_empty).await.is_ok() {
             let mut backoff = Backoff::new(SEARCH_AFTER, SEARCH_AFTER_MAX);

@@ -102,7 +102,6 @@ pub(crate) use subject::{Api, Subject};
 /// A callback that prints one log line, with the name of the hook that it concerns.
 pub(crate) type PrintLine = fn(hook: Option<&str>, text: &str);
 
-/// Sleeps until `due`, or forever if it is `None`.
 async fn sleep_until(due: Option<std::time::Instant>) {
     match due {
         Some(due) => tokio::time::sleep_until(due.into()).await,

@@ -33,7 +33,7 @@ pub(super) struct Notify {
     changed: RefCell<BTreeSet<String>>,
     /// The directory of the status files; none for `exec-watch`.
     directory: Option<PathBuf>,
-    /// The last status line that systemd was sent.
+    /// The last status line sent to systemd, kept so that an unchanged line is not sent again.
     sent: RefCell<String>,
     /// The publisher that sends the hooks' status to this host's daemon; `None` for `exec-watch`.
     publisher: Option<Publisher>,
@@ -167,8 +167,9 @@ impl Notify {
             return;
         };
 
-        // Overwrite another process's status file now, because doing so requires the hook's lock.
-        // By the next periodic report, the hook may already have stopped and released the lock.
+        // If another process wrote the status file, overwrite it now instead of at the next
+        // periodic report. Only the holder of the hook's lock may overwrite that file, and the hook
+        // may stop and release the lock before the next report.
         let path = directory.join(format!("{name}{EXTENSION}"));
         let is_foreign = status::read(&path).is_some_and(|status| status.is_foreign());
         if is_foreign && let Some(status) = self.hooks.borrow().get(name) {
@@ -243,7 +244,6 @@ fn write(path: &Path, status: &HookStatus) -> io::Result<()> {
     }
 }
 
-/// Tells systemd that the process is shutting down (`STOPPING=1`).
 pub(super) fn send_stopping() {
     send(&[NotifyState::Stopping]);
 }

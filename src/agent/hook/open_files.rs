@@ -26,9 +26,9 @@ pub(crate) fn raise_open_files() {
     }
 }
 
-/// Calls `spawn` with the open-file limit lowered to its original value, so that the child inherits
-/// that value. A high limit harms programs that use `select`, or that close every possible
-/// descriptor.
+/// Calls `spawn` with this process's open-file limit temporarily lowered to the value that it had
+/// at startup, so that the child inherits that value. The raised limit would harm programs that use
+/// `select`, or that close every possible descriptor.
 ///
 /// The limit is not lowered if too few descriptors would stay free. Calls cannot race, because all
 /// commands are spawned on one thread.

@@ -39,7 +39,8 @@ pub(crate) struct Plan {
     pub(crate) rules: Rules,
     pub(crate) spec: Arc<CommandSpec>,
     pub(crate) on_failure: OnFailure,
-    /// Whether exit codes other than 0 are printed.
+    /// Whether to log a line when the command exits with a non-zero code. Other failures, such as a
+    /// timeout, are logged regardless.
     pub(crate) prints_codes: bool,
     pub(crate) state: Option<PathBuf>,
 }
@@ -108,7 +109,8 @@ impl HookPlan {
     /// Returns the plan to start the hook with.
     ///
     /// If the hook is defined in a key and that definition was edited, the returned plan inherits
-    /// the rollout and rollback settings of the last definition that succeeded.
+    /// the rollout and rollback settings of the last definition that succeeded. Even an edit that
+    /// removes those settings is thus applied in turns, and rolled back if it fails.
     pub(crate) fn for_run(&self, directory: &Path, state: &Path) -> Self {
         let mut plan = self.clone();
 
@@ -121,7 +123,6 @@ impl HookPlan {
         plan
     }
 
-    /// Returns the hook's command and its execution settings.
     pub(crate) fn spec(&self) -> &CommandSpec {
         match self {
             Self::Events(plan) => &plan.spec,
@@ -171,7 +172,6 @@ impl Plan {
 }
 
 impl CommandSpec {
-    /// Builds a hook's command, looking up its user and applying the default timeout.
     fn from_hook(hook: &Hook) -> Result<Self, UserError> {
         Ok(Self {
             words: hook.words.iter().map(OsString::from).collect(),

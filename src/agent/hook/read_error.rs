@@ -3,7 +3,6 @@
 use super::subject::Subject;
 use crate::client::{self, Fault, v3};
 
-/// A failure to read or watch keys.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error(transparent)]
@@ -77,7 +76,6 @@ impl ReadError {
         }
     }
 
-    /// Returns whether the request failed authentication or authorization.
     pub(super) fn is_unauthorized(&self) -> bool {
         match self {
             Self::Client(error) => error.is_unauthorized(),

@@ -432,9 +432,9 @@ impl Service {
         Ok(())
     }
 
-    /// Returns whether `hook` shares an output file with a removed hook that is still stopping, as
-    /// happens when a hook is renamed. `hook` must then wait. Only hooks defined in keys are
-    /// considered.
+    /// Returns whether `hook` must wait to start, because a removed hook that writes one of the
+    /// same files is still stopping. This happens when a hook is renamed. Applies only if both
+    /// hooks are defined in keys.
     fn awaits_files(&self, hook: &Hook) -> bool {
         let mut busy = self
             .running

@@ -18,7 +18,8 @@ use crate::client::Client;
 /// The delay before restarting a hook after an error, such as an unusable state file or a refused watch.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
 
-/// A cluster client, and the key subscriptions that all state hooks using this client share.
+/// A cluster client and its key subscriptions. State hooks that use the same client share the
+/// subscriptions.
 #[derive(Clone)]
 pub(super) struct Connection {
     pub(super) client: Arc<Client>,
@@ -61,10 +62,12 @@ impl HookTask {
 
             let may_restart = self.is_from_key && *self.stage.borrow() == Stage::Running;
             match ended {
-                // The hook's edited definition has just succeeded for the first time, but still
-                // with the old definition's rollout and rollback settings. Restart the hook with
-                // the new settings. Also wake the task that unregisters this host from unused
-                // rollouts.
+                // After a hook's definition is edited in its key, the hook keeps its old rollout
+                // and rollback settings until the new definition has succeeded once. It then exits
+                // with 0, so that this loop restarts it with the new settings.
+                //
+                // The hook may no longer use its old rollout, so wake the task that unregisters
+                // this host from unused rollouts.
                 Ok(0) if may_restart => self.leaving.notify_one(),
 
                 Err(error) if !self.is_single => {

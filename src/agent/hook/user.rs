@@ -20,7 +20,8 @@ pub(crate) struct User {
     pub(super) is_other: bool,
 }
 
-/// A failure to run a command as a user.
+/// A failure to look up a local user or group, or a lack of permission to run a command as another
+/// user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum UserError {
     /// The user database cannot be read.

@@ -15,10 +15,11 @@ use crate::util::user_file::excerpt;
 /// The maximum number of distinct warnings per hook. Further warnings are dropped.
 const WARNINGS_MAX: usize = 100;
 
-/// The interval for polling permissions while the user may read only some of the watched keys.
+/// The interval at which a hook rechecks its permissions while it may read only some of its watched
+/// keys.
 const RECHECK_AFTER: Duration = Duration::from_secs(3);
 
-/// The keys of a hook at one revision.
+/// The v3 keys that a hook watches, as read at one revision.
 pub(super) struct Range {
     pub(super) index: u64,
     pub(super) keys: Vec<KeyValue>,
@@ -149,8 +150,9 @@ pub(super) async fn count_if_unwritten(
         Coverage::Prefix | Coverage::Below | Coverage::Part => below,
     };
 
-    // Use one request both to detect newer writes and to count the keys. This works because
-    // `min_mod_revision` filters the returned keys, but not the count.
+    // Use one request both to detect writes after revision `known` and to count all keys. With
+    // `min_mod_revision`, the response lists only newer keys, but its `count` still covers the
+    // whole range.
     let request = RangeRequest {
         revision: revision.try_into().unwrap_or(i64::MAX),
         min_mod_revision: (known + 1).try_into().unwrap_or(i64::MAX),
@@ -244,12 +246,12 @@ async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> 
     }
 }
 
-/// Polls which of the watched keys the user may read. Once the result differs from `known`, returns
-/// an error that ends the watch. Polling is needed because the server does not notify a watch of
-/// new permissions.
+/// Waits until the part of the watched keys that the user may read differs from `known`, and then
+/// returns an error that ends the watch. Polls for this, because the server does not notify a watch
+/// of new permissions.
 ///
-/// If `known` is `Whole` or `Prefix`, the user can already read all keys below the watched key. In
-/// that case, one unchanged result stops the polling, and the future never completes.
+/// If `known` is `Whole` or `Prefix`, the user has all the permissions that a hook normally needs.
+/// One unchanged result then stops the polling, and the future never completes.
 async fn wait_for_permission_change(
     client: Arc<Client>,
     subject: Subject,
@@ -300,9 +302,9 @@ impl RunningWatch {
             error = &mut self.outdated => return Err(error),
         };
 
-        // Once the watch is established, start checking whether the user may now read more keys.
-        // The watch would not notice new permissions by itself, because it does not reread the keys
-        // when it resumes.
+        // The watch covers only the keys that the user could read when it started, and does not
+        // notice new permissions, even when it resumes. So once it is established, start polling
+        // for a change of permissions. Such a change ends the watch through `self.outdated`.
         let is_resumed_prefix = self.coverage == Coverage::Prefix && self.is_continuous();
         let may_widen = self.coverage.is_partial() || is_resumed_prefix;
         if may_widen && matches!(event, WatchEvent::Established { .. }) {

@@ -75,9 +75,11 @@ impl Watch {
         }
     }
 
-    /// Returns whether this watch covers a different key range than `listed`, the range that a read
-    /// of the keys has covered. The ranges can differ after the user gains a permission, because a
-    /// running v3 watch keeps its original range.
+    /// Returns whether this watch covers a different key range than the latest read of the keys,
+    /// whose range is `listed`.
+    ///
+    /// A v3 read or watch covers only the range that the user may read. If the user gains a
+    /// permission, a new read covers more keys, but a running watch keeps its original range.
     pub(super) fn differs_from(&self, listed: Coverage) -> bool {
         matches!(self, Self::V3(RangeWatch::Running(running)) if running.coverage != listed)
     }
@@ -101,7 +103,6 @@ impl Watch {
     }
 }
 
-/// Converts `subject` to the v2 client's watch parameters, starting at index `since`.
 pub(super) fn to_v2(subject: &Subject, since: Option<u64>) -> v2::WatchSubject {
     v2::WatchSubject {
         key: subject.key.clone(),

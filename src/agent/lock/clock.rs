@@ -20,7 +20,8 @@ pub(super) async fn sleep_until(deadline: Duration) {
     }
 }
 
-/// Returns the output of `future`, or `None` if it takes longer than `limit`.
+/// Returns the output of `future`, or `None` if it takes longer than `limit`. Unlike with tokio's
+/// timeout, time for which the host is suspended counts too.
 pub(super) async fn timeout<T>(limit: Duration, future: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;

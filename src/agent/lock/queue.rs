@@ -16,7 +16,6 @@ use crate::host::stderr;
 /// The grace period between SIGTERM and SIGKILL for a command whose lock was lost.
 pub(super) const KILL_AFTER: Duration = Duration::from_secs(5);
 
-/// The delay before retrying a failed request.
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
 const WATCH_RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -138,9 +137,10 @@ impl<'c> QueueNode<'c> {
 
         loop {
             if now() >= self.renew_at {
-                // Extend the deadline, so that `renew` does not give up at once. The deadline may
-                // almost have passed if a leader election delayed the creation of this process's
-                // key.
+                // `renew` gives up shortly before `deadline`, the earliest time at which this
+                // process's queue key may expire. If a leader election delayed the key's creation,
+                // that time may almost have come. Extend the deadline, so that `renew` does not
+                // give up at once.
                 self.deadline = self.deadline.max(now() + self.ttl / 2);
                 self.renew().await?;
             }
@@ -184,12 +184,12 @@ impl<'c> QueueNode<'c> {
         }
     }
 
-    /// Waits until nobody holds the lock of the same name in the v3 keyspace. Meanwhile, keeps
-    /// renewing this process's key in the v2 lock queue.
+    /// Waits until nobody holds the v3 lock of the same name, because v2 and v3 locks must exclude
+    /// each other. Meanwhile, keeps renewing this process's key in the v2 lock queue.
     ///
     /// # Errors
     ///
-    /// The key was removed, or cannot be renewed.
+    /// This process's key was removed, or cannot be renewed.
     pub(super) async fn wait_for_rivals(&mut self, rivals: &mut Rivals) -> Result<(), LockError> {
         loop {
             let contender = Contender::new(self.index, self.value.as_bytes());
@@ -276,8 +276,9 @@ impl<'c> QueueNode<'c> {
                     if self.unconfirmed.is_none() {
                         return Err(LockError::Removed(self.directory.clone()));
                     }
-                    // The comparison may have failed because an earlier attempt wrote the new
-                    // value, but its response was lost. Assume so, and retry with the new value as
+                    // This renewal also changes the key's value, and expects the old value as
+                    // `prevValue`. That condition fails if an earlier attempt succeeded but its
+                    // response was lost. Assume that this happened, and retry with the new value as
                     // `prevValue`.
                     self.confirm_value();
                 }

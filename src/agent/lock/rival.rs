@@ -64,8 +64,10 @@ pub(crate) struct Rivals {
     name: String,
     polling: Backoff,
     failures: u32,
-    /// Whether any process was ever seen queueing for this lock in the other keyspace. If so, the
-    /// command must wait while that keyspace is inaccessible, instead of starting with a warning.
+    /// Whether any process was ever seen queueing for this lock in the other keyspace.
+    ///
+    /// If that keyspace cannot be read at all, the command may start anyway, with a warning. Once
+    /// this flag is set, the command waits instead, because the other process may hold the lock.
     has_seen_any: bool,
     last_line: String,
 }
@@ -204,9 +206,9 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
         Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
             return Ok(Vec::new());
         }
-        // Report no lock holders if the server is etcd 3 with its v2 API disabled. Such a server is
-        // recognized by a response without a store index. oxetcd does send an index, and may have
-        // v2 lock holders even if this endpoint does not serve v2.
+        // The endpoint does not serve the v2 API. If the response has no store index, the server is
+        // etcd 3, so report that nobody holds the v2 lock. If it has an index, the server is
+        // oxetcd, where a v2 lock may still be held through another endpoint.
         Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
             return Ok(Vec::new());
         }

@@ -16,7 +16,6 @@ const FATAL: [Signal; 16] = [
     SIGXFSZ, SIGIO, SIGPWR, SIGABRT, SIGTRAP, SIGSYS,
 ];
 
-/// The listeners for the Unix signals that this process handles.
 #[derive(Default)]
 pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,

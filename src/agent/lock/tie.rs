@@ -17,7 +17,8 @@ use crate::agent::hook::Api;
 /// the processes in the other keyspace that may take the lock first.
 const NOTE: &str = "after=";
 
-/// The process at the head of a lock's queue.
+/// The process at the head of a lock's queue in one keyspace. It competes with the head of the
+/// queue in the other keyspace.
 #[derive(Clone, Debug)]
 pub(crate) struct Contender {
     /// The index or revision at which the contender's key was created.
@@ -32,8 +33,9 @@ pub(crate) struct Contender {
 pub(crate) enum Turn {
     Run,
     Wait,
-    /// Let the processes that want the same lock in the other keyspace go first. The caller must
-    /// prepend this text, `after=<ids>`, to the value of its own queue key, and then wait.
+    /// Let the processes that want the same lock in the other keyspace go first. The string has the
+    /// form `after=<ids>`, and tells those processes that they may run. The caller must prepend it
+    /// to the value of its own queue key, and then wait.
     Yield(String),
 }
 

@@ -25,10 +25,10 @@ use crate::fleet::rollout::advice::{format_command, format_override, format_rele
 use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, QueueStatus, Verdict};
 
 /// How long the first reboot attempt waits for a failing hook, such as a load balancer's, to drop
-/// this host's services. The attempt is then cancelled and retried.
+/// this host's services. The attempt is then cancelled, which ends the drain, and is retried.
 ///
-/// The wait doubles with each attempt. This limits flapping in the case where the hook fails
-/// whenever this host is drained.
+/// The wait doubles with each attempt. If the drain itself makes the hook fail, a fixed short wait
+/// would withdraw and announce the services over and over in quick succession.
 const FOLLOWER_GRACE_MIN: Duration = Duration::from_secs(5);
 const FOLLOWER_GRACE_MAX: Duration = Duration::from_secs(80);
 
@@ -133,9 +133,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     /// Asks the local daemon for this host's name and role.
     ///
-    /// Fails until the cluster responds, which it tests by reading the reboot lock. Before then,
-    /// the daemon may still be starting and have no socket, so the host would seem to have no
-    /// daemon.
+    /// A daemon that is still starting may have no socket yet, so the host would seem to have no
+    /// daemon. To avoid that mistake, first reads the reboot lock as a test, and fails if the
+    /// cluster does not respond yet.
     async fn identify(&mut self) -> Result<(), RebootFailure> {
         Lock::read(self.session.client()).await?;
 
@@ -275,10 +275,10 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 return Ok(Some(RebootPause::Restraint(reason)));
             }
             RebootStep::WaitFor(reason) if is_locked_out => {
-                // If the lock has no named holder, the reboot is blocked by the lock's `--max`
-                // limit or by CoreOS's locksmith, which records no name. The cluster's reboot queue
-                // knows about neither. Leave the queue then, so that this host does not hold up the
-                // hosts behind it.
+                // If the reboot lock has no named holder, leave the cluster's reboot queue. This
+                // host is then blocked by the lock's `--max` limit, or by CoreOS's locksmith, which
+                // records no name. The queue knows about neither, and would keep other hosts
+                // waiting behind this one.
                 if lock.holders.iter().all(|holder| holder.name.is_none()) {
                     self.leave_queue().await?;
                 }
@@ -315,9 +315,11 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(Some(RebootPause::Nothing))
     }
 
-    /// Waits for a failing hook, such as a load balancer's, to recover and apply the withdrawal of
-    /// this host's services. Once the host has been drained for `follower_grace`, cancels this
-    /// reboot attempt, so that the reboot lock is released.
+    /// Reports that the reboot is waiting for a failing hook, such as a load balancer's, to apply
+    /// the withdrawal of this host's services.
+    ///
+    /// If the host has already been drained for `follower_grace`, cancels this reboot attempt where
+    /// that is still possible. Cancelling ends the drain and releases the reboot lock.
     async fn wait_for_failing_follower(&mut self, failure: &str) -> Result<(), RebootFailure> {
         let command = format_override(self.own.label(), None);
         self.progress
@@ -422,8 +424,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     /// Leaves the cluster's queue, so that a reboot that cannot begin does not hold up other hosts.
     async fn leave_queue(&mut self) -> Result<(), RebootFailure> {
-        // Do not withdraw the reboot request if the host is already drained. A drain means that the
-        // cluster has granted the reboot, and that only its response was lost.
+        // The cluster drains a host when it grants the host's reboot. If this host is drained
+        // although `self.queued` is still set, the reboot was granted and the response was lost. Do
+        // not withdraw the request in that case.
         if let (Some(daemon), Some(_), None) = (&self.daemon, &self.queued, self.drained_at) {
             daemon.leave_queue().await?;
         }
@@ -431,11 +434,11 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(())
     }
 
-    /// Returns whether the local daemon was absent when this reboot attempt began, but is available
-    /// now.
+    /// Returns whether the local daemon has become available since this reboot attempt began. If
+    /// so, the caller determines this host's identity again before taking the reboot lock.
     ///
-    /// Always returns false once the attempt may hold the reboot lock, because switching to the
-    /// daemon could change the identity under which the lock is held.
+    /// Always returns false once the attempt may hold the lock, because the holder's identity must
+    /// not change.
     fn has_new_daemon(&self) -> bool {
         self.daemon.is_none() && !self.is_revocable() && Daemon::find(self.session).is_some()
     }
@@ -451,7 +454,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         })
     }
 
-    /// Applies `change` to the pending reboot, creating it if necessary, and writes it to disk.
+    /// Applies `change` to the record of the pending reboot, and writes the record to disk. Creates
+    /// the record first if there is none.
     fn save(&mut self, change: impl FnOnce(&mut Pending)) -> Result<(), RebootError> {
         let new = || {
             Pending::new(
@@ -494,13 +498,13 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         result
     }
 
-    /// Removes the record of the pending reboot from memory and disk.
     fn forget(&mut self) -> Result<(), RebootError> {
         self.pending = None;
         self.record.iter().try_for_each(PendingFile::remove)
     }
 
-    /// Cancels the reboot, unless the host is going down anyway or has not recovered from an earlier reboot.
+    /// Cancels the pending reboot, except in two cases: the host is already going down, or it has
+    /// not recovered from an earlier reboot.
     async fn call_off(&mut self) {
         let (Some(record), Some(pending)) = (&self.record, &self.pending) else {
             return;
@@ -527,14 +531,15 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     }
 }
 
-/// Describes the rollout turn on this host that blocks the reboot, if any. The rule depends on the
-/// cluster version (`has_shared_queue`):
+/// Describes the rollout turn on this host that blocks the reboot, if any. The rule depends on
+/// whether turns and reboots share one queue, as they do from cluster version 5 on:
 ///
-/// - Below version 5, any turn that the host holds blocks the reboot.
-/// - From version 5 on, only a running turn does, so that a host can reboot after a failed change.
+/// - Without the shared queue, any turn that the host holds blocks the reboot.
+/// - With it, only a turn that is still running blocks the reboot. A host that holds the turn of a
+///   failed change can thus reboot.
 ///
-/// `will_ask` means that the host is about to queue for the reboot. If it is set, the result is
-/// `None` from version 5 on, because the queue itself makes the reboot wait for the turn.
+/// `will_ask` means that the host is about to queue for the reboot. With the shared queue, the
+/// result is then `None`, because the queue itself makes the reboot wait for the turn.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
     if records.has_shared_queue && will_ask {
         return None;

@@ -29,7 +29,7 @@ pub(crate) struct Voter {
     pub(crate) failure: Option<String>,
 }
 
-/// The reboot lock, as one host sees it.
+/// The holders and free slots of the reboot lock. `own` identifies this host.
 #[derive(Clone, Copy)]
 pub(super) struct Claim<'a> {
     pub(super) own: &'a Holder,
@@ -44,7 +44,7 @@ impl Claim<'_> {
         self.holders.iter().any(is_own)
     }
 
-    /// Returns the reason why this host cannot take the lock.
+    /// Returns the reason why this host cannot take the reboot lock, or `None` if it can.
     pub(super) fn find_obstacle(&self) -> Option<String> {
         let mut holders = self.holders.iter();
         if let Some(twin) = holders.clone().find(|holder| holder.id == self.own.id) {
@@ -95,7 +95,6 @@ pub(super) struct Before<'a> {
     pub(super) remaining: &'a [String],
 }
 
-/// The next action in preparing this host's reboot.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RebootStep {
     Refuse(String),
@@ -158,11 +157,10 @@ pub(super) struct After<'a> {
     pub(super) has_reboot_drain: bool,
     /// Whether an operator has drained the host. If so, its services are not expected to come back.
     pub(super) has_operator_drain: bool,
-    /// The reason why the daemon is not healthy.
+    /// The reason why the daemon is not healthy, or `None` if it is healthy.
     pub(super) failure: Option<&'a str>,
     /// The keys that were announced before the reboot, and must come back.
     pub(super) expected: &'a [String],
-    /// The keys that are announced now.
     pub(super) announced: &'a [String],
 }
 

@@ -14,7 +14,8 @@ use crate::util::{duration, environment_file, user_file};
 pub(crate) const START_VARIABLE: &str = "REBOOT_WINDOW_START";
 pub(crate) const LENGTH_VARIABLE: &str = "REBOOT_WINDOW_LENGTH";
 
-/// An optional prefix that locksmith accepts on the names of the window variables.
+/// The optional prefix of locksmith's environment variables, as in
+/// `LOCKSMITHD_REBOOT_WINDOW_START`.
 pub(crate) const LOCKSMITH_PREFIX: &str = "LOCKSMITHD_";
 
 const DAYS: [&str; 7] = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"];
@@ -46,7 +47,6 @@ pub(crate) enum InvalidWindow {
 
 type WindowVariables = BTreeMap<String, String>;
 
-/// The error for an unrecognized line in a reboot window file. Holds the line's number and text.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {0} is {1:?}, expected REBOOT_WINDOW_START=TIME or REBOOT_WINDOW_LENGTH=DURATION")]
 pub(crate) struct InvalidWindowLine(usize, String);

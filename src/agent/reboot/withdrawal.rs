@@ -37,8 +37,9 @@ pub(super) struct DrainProgress {
 impl DrainProgress {
     /// Determines what a drain that began `age` ago is still waiting for.
     ///
-    /// `needs_followers` lists the service keys whose removal must be confirmed by every hook that
-    /// reads them, such as a load balancer's hook.
+    /// The drain waits for hooks, such as a load balancer's, to apply the removal of each service
+    /// key. It normally gives up on a slow or failing hook with a warning. For the keys in
+    /// `needs_followers` it keeps waiting, unless the service itself is failing.
     pub(super) fn of(items: &Items, needs_followers: &[String], age: Duration) -> Self {
         let mut progress = Self::default();
         let is_within_timeout = age < DRAIN_TIMEOUT;

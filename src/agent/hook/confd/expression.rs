@@ -3,7 +3,7 @@
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// Maximum depth of parentheses.
+/// The maximum nesting depth of parentheses, which bounds the parser's recursion.
 const DEPTH_MAX: usize = 32;
 
 /// The maximum number of `|` operators in one `{{ ... }}` tag. It bounds recursion, because each

@@ -259,7 +259,7 @@ fn to_range(x: &Value, bounds: &[Value]) -> Result<std::ops::Range<usize>, Error
     Ok(start..end)
 }
 
-/// Returns the last component of a path.
+/// Implements confd's `base` function, which returns the last component of a path.
 pub(super) fn base(path: &str) -> &str {
     let last = path.rsplit('/').find(|part| !part.is_empty());
     last.unwrap_or(if path.is_empty() { "." } else { "/" })

@@ -140,9 +140,9 @@ impl Translation {
             self.macros.insert(name.to_owned(), jinja_name);
         } else if let Some((name, _)) = rest.strip_prefix('$').and_then(|rest| rest.split_once('='))
         {
-            // Record the variable of an assignment (`$x = ...`) as mutable. A declaration (`$x :=
-            // ...`) also matches, but harmlessly: it inserts `x :`, which is not the name of any
-            // variable.
+            // Record each variable that is reassigned (`$x = ...`), because Jinja needs a namespace
+            // object to keep an assignment beyond a loop. A declaration (`$x := ...`) also gets
+            // here. That is harmless, because it records `x :`, which names no variable.
             self.mutable.insert(name.trim().to_owned());
         }
     }
@@ -385,8 +385,8 @@ impl Translation {
     /// the list. confd reorders the list in place but the Jinja translation does not, so a later
     /// read would give a different result.
     ///
-    /// Returns `false` if the template might still read the list, for example in the next loop
-    /// iteration.
+    /// Returns `false` if marking cannot catch every later read, such as one in the next loop
+    /// iteration. The caller must then refuse to translate the call.
     fn invalidate_list(&mut self, list: &Expression) -> bool {
         let Expression::Variable(name) = list else {
             return matches!(list, Expression::Call(..));

@@ -4,9 +4,10 @@ use crate::agent::hook::reconcile::template::text::find_control;
 
 /// An output buffer for the text and Jinja tags of a converted Go template.
 ///
-/// White space that Go trims with `{{-` or `-}}` is normally kept for readability, and the Jinja
-/// tag gets a `-` marker to trim it. If the marker would trim too much, the buffer omits both the
-/// marker and that white space.
+/// White space that Go trims with `{{-` or `-}}` normally stays in the Jinja source for
+/// readability, and the tag gets a `-` marker to trim it. If the marker would also trim adjacent
+/// white space that belongs in the output, the buffer does the trimming itself and writes no
+/// marker.
 #[derive(Default)]
 pub(super) struct Writer {
     pub(super) out: String,

@@ -51,7 +51,9 @@ pub(super) async fn list(
     exempt_unreadable(client, subject, ledger, listing).await
 }
 
-/// Reads the changes that the watch missed because the member discarded part of its history.
+/// Reads what the hook needs to catch up after a member has discarded events that the watch had yet
+/// to deliver. The result is a listing of the keys, from which the missed changes are derived. In
+/// v2, it also has the missed events that the member still holds.
 ///
 /// `oldest` is the oldest index or revision that the member retains, if known. Returns `None` if a
 /// v3 compaction has since removed `oldest` too.
@@ -82,10 +84,12 @@ pub(super) async fn read(
                             listing.exempt.extend(keys?);
                             exempts_ahead = true;
                         }
-                        // Replaying the history has timed out, which happens if an expected event
-                        // is no longer readable. As a fallback, skip each key that the hook has
-                        // already handled at a revision newer than the listing. The command may run
-                        // again for those keys, but never with the listing's older values.
+                        // The replay of the history has timed out, which happens if an expected
+                        // event is no longer readable. Use the ledger instead to find the keys that
+                        // the hook has handled at a revision newer than the listing.
+                        //
+                        // Exempt those keys, so that the command never runs with the listing's
+                        // older values. The command may still run again for their newer changes.
                         Err(_) => {
                             let known = ledger.known().iter();
                             let later = known.filter(|(_, version)| version.index > revision);
@@ -119,8 +123,11 @@ pub(super) async fn read(
 }
 
 /// Returns the v3 keys for which the hook has already handled a change newer than the revision
-/// `reached`. Finds the keys by replaying the event history, because `ledger` does not record the
-/// names of deleted keys.
+/// `reached`. The caller skips these keys in its listing of that revision, so that the command does
+/// not run with outdated values.
+///
+/// Finds the keys by replaying the event history, because `ledger` does not record the names of
+/// deleted keys.
 async fn read_keys_ahead(
     client: &Arc<Client>,
     subject: &Subject,
@@ -163,11 +170,12 @@ pub(super) async fn audit(
         return Ok(listing);
     }
 
-    // Do not report a missing key as a missed deletion if the history shows that the watch may
-    // still deliver that deletion.
+    // `pending` holds the keys that the hook knows, but that are gone from the listing. Use the
+    // history to find those that were deleted after index `handled`. Do not report those deletions
+    // as missed, because the watch may still deliver them.
     //
-    // If the history is unreadable, report none of the missing keys. No deletion is lost, because
-    // the watch then fails too, which makes the hook reread all keys.
+    // If the history is unreadable, report none of the deletions as missed. Nothing is lost,
+    // because the watch then fails too, and the hook rereads all keys.
     if subject.api == Api::V3 {
         if let Ok(range) = v3::read(client, subject, handled).await
             && range.coverage == listing.coverage
@@ -207,8 +215,11 @@ async fn exempt_unreadable(
     Ok(listing)
 }
 
-/// Reads the v2 events from index `since` to `until`, skipping those that the member has already
-/// evicted. Returns the index at which the read actually started, and the events.
+/// Reads the v2 events from index `since` to `until`. A member keeps only a limited history, so the
+/// read starts later if the oldest of those events are gone.
+///
+/// Returns the index at which the read started, and the events. Returns `None` if the read could
+/// not be completed, for example after a timeout.
 async fn read_rest(
     client: &Arc<Client>,
     subject: &Subject,

@@ -36,7 +36,6 @@ pub(crate) struct Version {
 }
 
 impl Version {
-    /// Returns the node's modification index and, unless it is a directory, the digest of its value.
     pub(crate) fn of(node: &Node) -> Self {
         let value = node.value.as_deref().unwrap_or_default();
         Self {
@@ -45,7 +44,8 @@ impl Version {
         }
     }
 
-    /// Returns the version of a v3 key. A non-UTF-8 value is read from `json`, because `node` cannot hold it.
+    /// Returns a v3 key's modification index and value digest. A non-UTF-8 value is read from
+    /// `json`, because `node` cannot hold it.
     pub(super) fn of_v3(node: &Node, json: &Value) -> Self {
         let encoded = json["valueBase64"].as_str();
         match encoded.and_then(|text| STANDARD.decode(text).ok()) {
@@ -253,7 +253,8 @@ impl Ledger {
         self.open.clear();
     }
 
-    /// Returns the highest index at which any change was handled out of order.
+    /// Returns the highest index of a change that was handled while an earlier change was still
+    /// pending.
     pub(super) fn last_ahead(&self) -> Option<u64> {
         let partial = self.places.last().map(|(position, _)| *position);
         self.above.last().copied().max(partial)
@@ -317,8 +318,9 @@ impl Ledger {
 
         let (parent, _) = key.rsplit_once('/')?;
         let is_watched = !parent.is_empty() && parent.len() >= watched.trim_end_matches('/').len();
-        // Require `prev_node`, which only watch events have. If the removal was instead detected by
-        // listing the keys, the parent directory may be gone too.
+        // Record the parent as existing only if a watch event reported the removal, as `prev_node`
+        // shows. If the removal was instead detected by listing the keys, the parent directory may
+        // be gone too.
         let is_unknown =
             is_watched && change.event.prev_node.is_some() && !self.known.contains_key(parent);
         is_unknown

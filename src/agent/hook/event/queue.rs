@@ -31,19 +31,17 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// The options that control when an event hook's commands run and are retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Rules {
-    /// The number of commands that may run at once.
     pub(crate) concurrency: usize,
     /// The time for which a key must stay unchanged before the command runs for its latest change.
     /// Zero runs the command for every change.
     pub(crate) debounce: Duration,
-    /// The number of times a failed command is run again.
     pub(crate) retries: u32,
 }
 
 /// A queued key change for which the hook's command has yet to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Item {
-    /// The v2 index or v3 revision that orders the change.
+    /// The v2 index or v3 revision by which this change is ordered relative to other changes.
     pub(crate) position: u64,
     /// The event's position among the events of its v3 revision. `None` for v2, and for a change
     /// that was found by listing the keys instead of by a watch.
@@ -288,7 +286,6 @@ impl Entry {
     }
 }
 
-/// Returns whether the changed node is or was a directory.
 fn is_of_directory(change: &Change) -> bool {
     let event = &change.event;
     event.node.dir || event.prev_node.as_ref().is_some_and(|node| node.dir)

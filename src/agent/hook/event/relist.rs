@@ -156,8 +156,9 @@ impl Listing {
         known.keys().filter(is_missing)
     }
 
-    /// Marks the keys that `events` affect, so that they are skipped when changes are derived from
-    /// this listing. Without the marks, those changes would be reported twice.
+    /// Marks the keys that `events` affect, so that comparing this listing with the known keys
+    /// yields no change for them. The hook handles `events` separately, and would otherwise see
+    /// those changes twice.
     ///
     /// `events` must hold every v2 event from index `since` on.
     pub(super) fn exempt_changed(&mut self, known: &KnownKeys, since: u64, events: &[Item]) {
@@ -196,8 +197,8 @@ impl Listing {
             .collect()
     }
 
-    /// Returns the keys that are the same in this listing as they were before the cluster's store
-    /// was replaced. `known` holds the keys' versions in the old store.
+    /// Returns the keys that are unchanged after the cluster's store was replaced, so that the hook
+    /// need not handle them again. `known` holds the keys' versions in the old store.
     ///
     /// Normally both a key's index and its value digest must match, because equal indices in
     /// unrelated stores may be a coincidence. After a restore from a backup, the same value at an
@@ -216,10 +217,11 @@ impl Listing {
     }
 
     /// Returns the changes up to index `handled` that the watch missed because the hook lacked read
-    /// permission.
+    /// permission. Finds them by comparing this listing with `known`, the key versions that the
+    /// hook has handled.
     ///
-    /// Keys that were deleted after `handled` must already be in `self.exempt`, or their deletions
-    /// would be reported as missed.
+    /// A listing does not show when a key was deleted. Keys that were deleted after `handled` must
+    /// therefore already be in `self.exempt`, or their deletions would be reported as missed.
     pub(crate) fn missed(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
         let mut items = self.changes(known, Selection::Changed);
         items.retain(|item| {

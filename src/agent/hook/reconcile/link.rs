@@ -82,9 +82,11 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         return Ok((attributes, Some(acl)));
     }
 
-    // If the link's target has an ACL, restrict the new file to its owner, because the ACL is not
-    // copied here. The target's group bits hold the ACL mask, so keeping them without the ACL could
-    // widen access.
+    // The new file cannot have the target's owner, or lies outside a private directory that
+    // protects the target. Drop the target's ACL and narrow its mode, so that nobody gains access.
+    //
+    // If the target has an ACL, give access only to the owner. The target's group bits then hold
+    // the ACL mask, which may allow more than the group itself was granted.
     if has_acl {
         attributes.mode &= !(GROUP | OTHERS);
     }
@@ -118,11 +120,12 @@ fn resolve(target: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Lists the directories that keep other users away from a symlink's `target`: its ancestors
-/// without execute permission for others.
+/// Lists the ancestors of a symlink's `target` that lack execute permission for others. The file
+/// that replaces the symlink loses the protection of these directories, so the caller restricts its
+/// mode instead.
 ///
-/// Skips `directory`, which contains the symlink, and its ancestors. They will also protect the
-/// file that replaces the symlink.
+/// Skips `directory`, which contains the symlink, and its ancestors, because they protect the new
+/// file too.
 fn list_private_ancestors(target: &Path, directory: &Path) -> io::Result<Vec<Metadata>> {
     let mut barriers = Vec::new();
     for ancestor in target

@@ -36,9 +36,10 @@ pub(crate) struct StatePlan {
     pub(crate) name: String,
     /// The hook's first watched key. It is also saved in the state file.
     pub(crate) subject: Subject,
-    /// The watched key that identifies the hook's rollout. It is normally `subject`. If `previous`
-    /// is set and has `rollout`, it is the `subject` of `previous`, so that the edited hook is
-    /// applied in the existing rollout.
+    /// The watched key that identifies the hook's rollout. It is normally `subject`.
+    ///
+    /// An edit of the hook's definition can change `subject`, but must still be applied in the
+    /// existing rollout. So if `previous` has `rollout`, this is the `subject` of `previous`.
     pub(super) rollout_subject: Subject,
     /// The plan of the last successful hook version. Set only if the hook is defined in a key, and
     /// that definition has changed since.
@@ -61,7 +62,6 @@ pub(crate) struct StatePlan {
     pub(super) rolls_back: bool,
     /// The number of hosts that may apply a change concurrently, or `None` without `rollout`.
     pub(crate) at_once: Option<u32>,
-    /// The parsed hook file.
     pub(super) hook: Arc<Hook>,
     /// The directory that contains the hook file.
     pub(super) directory: PathBuf,
@@ -169,9 +169,9 @@ impl StatePlan {
         }
     }
 
-    /// Returns the services in the hook's `services` setting that are expected to exist before a
-    /// turn. Omits a service whose unit file this hook writes, because the turn may create that
-    /// service.
+    /// Returns the names in the hook's `services` setting that should already exist on this host,
+    /// so that the caller can warn about misspelt ones. Omits a service whose unit file this hook
+    /// writes, because the hook may not have created that service yet.
     pub(crate) fn list_expected_services(&self) -> Vec<String> {
         let writes_unit = |name: &str| {
             let unit = format!("{}.service", name.trim_end_matches(".service"));
@@ -236,9 +236,9 @@ impl StatePlan {
         self.state.with_extension(RETRY)
     }
 
-    /// Returns a digest that identifies an attempt to apply a change. It covers the rendered output
-    /// (`rendered` is its digest) and the settings that affect success, such as the command and
-    /// `verify`.
+    /// Returns a digest that shows whether two attempts apply the same change, for example when an
+    /// interrupted attempt is resumed. It covers the rendered files (`rendered` is their digest)
+    /// and the settings that affect success, such as the command and `verify`.
     pub(super) fn digest_try(&self, rendered: &str) -> String {
         let mut parts = vec![rendered.as_bytes().to_vec()];
         for spec in [&*self.spec].into_iter().chain(&self.verify) {
@@ -373,8 +373,9 @@ impl FilePlan {
         })
     }
 
-    /// Returns the paths whose parent directories must exist before the file can be written. These
-    /// are `dest` and, if `check_dir` is set, a placeholder file name in that directory.
+    /// Returns the paths whose parent directories must exist before the file can be written:
+    /// `dest`, and a path inside `check_dir` if that is set. Callers use only each path's parent,
+    /// so the file name inside `check_dir` is a placeholder.
     pub(super) fn list_places(&self) -> impl Iterator<Item = PathBuf> {
         let checked = self
             .check_dir

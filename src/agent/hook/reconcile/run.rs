@@ -179,9 +179,11 @@ pub(in crate::agent::hook) fn to_progress(plan: &StatePlan) -> HookProgress {
     }
 }
 
-/// Creates the part of the hook's status that announcers read, or returns `None` if they do not
-/// wait for this hook. For example, it tells an announcer when a load balancer's hook has removed
-/// its service.
+/// Creates the part of the hook's status that tells announcers which key changes the hook has
+/// applied. From it, an announcer learns, for example, that a load balancer has dropped the
+/// withdrawn service.
+///
+/// Returns `None` if announcers do not wait for this hook.
 fn to_follower(plan: &StatePlan) -> Option<FollowerFacts> {
     if !plan.is_follower() {
         return None;
@@ -209,9 +211,9 @@ impl Run {
         let mut probe = self.probe.subscribe();
 
         loop {
-            // Postpone rendering while the hook's command is running, because the keys may change
-            // again before the command ends. A hook with `verify`, rollback or `rollout` renders
-            // even during its command.
+            // Postpone rendering while the hook is applying a change (`own_writes` is `None`),
+            // because the keys may change again before its command ends. This does not apply to a
+            // hook with `verify`, rollback or `rollout` (`is_guarded`).
             let is_wanted = self.plan.is_guarded() || own_writes.borrow().is_some();
             let is_idle = !is_stopping && self.work.is_empty() && is_wanted;
             if is_idle && self.schedule.begin(Instant::now()) {
@@ -351,9 +353,12 @@ impl Run {
                 self.notify
                     .update(name, |status| status.is_outdated = prepared.is_outdated);
 
-                // Discard files rendered from an outdated hook definition, unless the hook must pause
-                // because its keys are missing (`hold`). The `guard` task needs that result to stop
-                // applying changes. While paused, it only restores lost files.
+                // Discard files that were rendered from an outdated hook definition.
+                //
+                // Keep the result if `hold` is set, which means that the hook must pause because
+                // its keys are missing. The task that applies the files learns of the pause from
+                // this result. While paused, that task applies no changes, and only restores lost
+                // files.
                 if prepared.is_outdated && prepared.hold.is_none() {
                     self.schedule.succeed();
                     return None;
@@ -370,8 +375,9 @@ impl Run {
                 self.targets.send_replace(Some(prepared));
                 None
             }
-            // Exit with code 1, because rendering ended without a result. If the hook is already
-            // stopping, keep running instead, so that the task that applies the files can finish.
+            // Rendering ended without a result. That is expected during shutdown, so keep running
+            // until the task that applies the files has finished. At any other time, exit with code
+            // 1.
             Ok(None) => (*self.stage.borrow() < Stage::Stopping).then_some(1),
             Err(error) => {
                 // Exit with an error, because the task panicked or was aborted, which should never
@@ -457,7 +463,8 @@ impl Run {
     /// Advances the hook's reported progress past changes to keys that the hook lacks permission to
     /// read. The hook gets no events for those keys, so it would seem to be lagging.
     ///
-    /// Must not be called while templates are being rendered.
+    /// Do not call this while templates are being rendered, because it would report the change
+    /// being rendered as already applied.
     fn skip_unreadable_changes(&self) {
         if self.seen.unreadable.is_none() || self.schedule.due_at().is_some() {
             return;

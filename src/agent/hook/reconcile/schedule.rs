@@ -42,7 +42,7 @@ struct Changed {
 /// A failed attempt that is waiting for its retry.
 #[derive(Clone, Debug)]
 struct Failed {
-    /// The digest of the rendering error.
+    /// The digest of the rendering error. A different error resets `tries`, and so the retry delay.
     digest: String,
     tries: u32,
     retry_at: Instant,

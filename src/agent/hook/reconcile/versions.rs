@@ -127,10 +127,12 @@ impl StatePlan {
         self.previous = Some(Arc::new(previous));
     }
 
-    /// Returns whether the hook must restart to drop its inherited settings.
+    /// Returns whether the hook must restart to drop the settings that it inherited from its
+    /// previous definition.
     ///
-    /// An edited hook definition inherits the rollout and rollback settings of the previous
-    /// definition. It needs them only until it has succeeded on this host.
+    /// An edited definition inherits the rollout and rollback settings, so that even an edit that
+    /// removes them is applied in turns and can be rolled back. They are no longer needed once the
+    /// new definition has succeeded on this host.
     pub(super) fn has_finished_transition(&self, record: &RenderRecord) -> bool {
         let has_inherited = self.at_once != self.hook.at_once
             || self.rolls_back != self.hook.rolls_back
@@ -194,7 +196,8 @@ fn compare(old: &Hook, new: &Hook) -> UntriedSteps {
             .find(|earlier| earlier.dest == template.dest)
     };
 
-    // Run the command after a change of mode or owner, because only a restart shows whether the service can read its files.
+    // Run the hook's command if a template's `mode` or `owner` was edited. The command typically
+    // restarts the service, and only a restart shows whether the service can still read its files.
     let has_other_access = new.templates.iter().any(|template| {
         find_old(template)
             .is_some_and(|earlier| earlier.mode != template.mode || earlier.owner != template.owner)

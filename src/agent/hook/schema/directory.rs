@@ -225,7 +225,6 @@ fn check_parents(path: &Path) -> Result<(), HookError> {
     Ok(())
 }
 
-/// Returns whether `user` is root or the user of this process.
 fn is_trusted(user: u32) -> bool {
     user == 0 || user == geteuid().as_raw()
 }

@@ -268,7 +268,6 @@ pub(super) fn concurrency(node: &Node) -> Result<u16, Expected> {
     require(count, "a number of commands, from 1 to 65535", node)
 }
 
-/// The action that a hook takes after a failure, as set by `on-failure`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OnFailure {
     Continue,

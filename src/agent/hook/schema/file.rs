@@ -22,7 +22,7 @@ use crate::yaml::strict::explain;
 /// The maximum number of unknown settings that are reported for one hook file.
 const UNKNOWN_KEYS_MAX: usize = 20;
 
-/// A hook as its file describes it.
+/// The parsed and validated settings of a hook's YAML definition.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Hook {
     pub(crate) api: Api,
@@ -200,7 +200,7 @@ pub struct Problem {
     pub kind: ProblemKind,
 }
 
-/// The kind of mistake that was found in a hook file.
+/// The details of a mistake in a hook file. `Problem` adds the line number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProblemKind {
     /// The file has no YAML value, for example because it contains only comments.
@@ -211,7 +211,7 @@ pub enum ProblemKind {
     Yaml(String),
     /// The hook file contains an unknown setting, for example because of a typo.
     UnknownKey {
-        /// The key as it is written in the file.
+        /// The setting's name, as it is written in the file.
         name: String,
         /// The most similar valid key, offered as a suggestion.
         nearest: Option<&'static str>,
@@ -220,7 +220,7 @@ pub enum ProblemKind {
     MissingKey(&'static str),
     /// A setting that is valid only for the other kind of hook (event or state).
     OtherKind(&'static str, HookKind),
-    /// A setting has an invalid value.
+    /// A known setting has a value of the wrong type, form or range.
     Value {
         /// The setting's name. A nested setting is written with a dot, as in `wait.min`.
         key: String,

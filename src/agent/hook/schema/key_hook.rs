@@ -32,7 +32,6 @@ pub(crate) enum KeyHookError {
     LocalSource(usize),
 }
 
-/// Parses and validates the hook definition `value`, which is stored in `key`.
 pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, KeyHookError> {
     let name = to_hook_name(key);
     if name == SOURCE_NAME {

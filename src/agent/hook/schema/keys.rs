@@ -107,7 +107,6 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
 const ROLLOUT_KEYS: &[(&str, Shape)] = &[(AT_ONCE, Number)];
 pub(super) const AT_ONCE: &str = "at-once";
 
-/// The settings nested under `wait`.
 pub(super) const WAIT_KEYS: &[(&str, Shape)] = &[("min", Number), ("max", Number)];
 
 /// The settings of each item in `templates`. An item needs `dest`, and one of `source`, `inline` and `source-key`.

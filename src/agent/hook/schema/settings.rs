@@ -18,7 +18,7 @@ const VARS_MAX: usize = 64;
 pub(crate) struct FileSettings {
     /// The keys whose values define template variables. Later keys override earlier keys.
     pub(crate) vars: Vec<VarsKey>,
-    /// Whether a type mistake in a template is an error.
+    /// Whether a type mistake in a template, such as text used as a number, fails the rendering.
     pub(crate) is_strict: bool,
     /// The command that validates the new files together, once they are all in place.
     pub(crate) check: Option<Vec<String>>,

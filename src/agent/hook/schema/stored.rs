@@ -42,7 +42,6 @@ impl StoredHook {
             .map_err(|error| SourceError::Hook(self.source.label(), error))
     }
 
-    /// Returns whether the hook's key is below one of `prefixes`, in the same keyspace.
     pub(in crate::agent::hook) fn is_among(&self, prefixes: &HookPrefixes) -> bool {
         let covers = |prefix: &String| is_below(&self.source.key, prefix);
         self.source.api == prefixes.api && prefixes.prefixes.iter().any(covers)

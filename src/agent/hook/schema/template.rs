@@ -35,9 +35,9 @@ pub(crate) struct Template {
     pub(crate) syntax: Syntax,
 }
 
-/// Omits `syntax` if it has its default value, so that the output is the same as in release 0.3.0,
-/// which had no such field. The hook's digest is computed from this output, and an upgrade must not
-/// change the digest.
+/// Omits `syntax` if it has its default value. The hook's digest is computed from this `Debug`
+/// output, and an upgrade must not change the digest. The output must therefore match that of
+/// release 0.3.0, which had no `syntax` field.
 impl fmt::Debug for Template {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

@@ -16,7 +16,6 @@ use crate::util::backoff::Backoff;
 /// version. No watch event signals a change of either, so polling is needed.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
-/// A snapshot of the keys that hold hook definitions, with the ID of their cluster.
 pub(super) struct Snapshot {
     pub(super) keys: HookKeys,
     pub(super) cluster: String,

@@ -115,7 +115,6 @@ pub(crate) struct HookStatus {
     pub(crate) successes: u64,
     /// The number of attempts that failed since the process was started.
     pub(crate) failures: u64,
-    /// The time of the last successful attempt.
     pub(crate) succeeded_at: Option<u64>,
     /// The PID of the process that runs the hook, and its start time in clock ticks since boot.
     pub(crate) process: Option<(u32, u64)>,
@@ -149,7 +148,8 @@ pub(crate) struct HookStatus {
 pub(crate) struct Hold {
     /// The ID of the new cluster, or an empty string if the server reports no ID.
     pub(super) cluster: String,
-    /// The number of keys that the hook expects in the new cluster, or 0 if its keys were not recorded.
+    /// The number of keys that the hook used in the old cluster, and therefore expects in the new
+    /// one. 0 if the keys were not recorded.
     pub(super) expected: usize,
     /// The number of expected keys that the new cluster lacks.
     pub(super) missing: usize,
@@ -190,14 +190,14 @@ pub(crate) enum Condition {
     Stopped,
     /// The hook has restored its last good files, because applying the current keys failed.
     RolledBack,
-    /// The hook keeps its files, because applying the current keys failed on another host.
+    /// The hook leaves its files unchanged, because applying the current keys failed on another
+    /// host.
     Halted,
     Queued,
     /// The hook is running a command or rendering its templates.
     Running,
     /// The hook is up to date, but lacks permission to read some of its keys.
     Partial,
-    /// The hook has handled all changes.
     UpToDate,
 }
 
@@ -221,7 +221,8 @@ impl Condition {
 }
 
 impl HookStatus {
-    /// Returns the most important condition that applies to the hook.
+    /// Returns the condition to show for the hook, such as stopped or failing. If several apply,
+    /// returns the most important.
     pub(crate) fn condition(&self) -> Condition {
         match self {
             Self { process: None, .. } => Condition::NotRunning,
@@ -285,7 +286,7 @@ impl HookStatus {
         self.should_run && self.process.is_none()
     }
 
-    /// Returns whether the hook `name` is not running and its hook file has been removed.
+    /// Returns whether the hook `name` is neither running nor configured on this host any longer.
     pub(super) fn is_removed(&self, name: &str) -> bool {
         let is_gone = |directory: &Path| !self.is_configured(directory, name);
         self.process.is_none() && self.directory.as_deref().is_some_and(is_gone)
@@ -322,14 +323,12 @@ impl HookStatus {
         self.cut_off_by.take().is_some()
     }
 
-    /// Records a successful attempt, and clears the failure streak.
     pub(super) fn succeed(&mut self, now: u64) {
         self.successes += 1;
         self.succeeded_at = Some(now);
         self.failing = None;
     }
 
-    /// Records a failed attempt, and starts or extends the failure streak.
     pub(super) fn fail(&mut self, cause: String, now: u64) {
         self.failures += 1;
 

@@ -4,8 +4,8 @@ use super::{Condition, HookStatus, Statuses, now};
 use crate::fleet::report::{DEAD, FollowerFacts, Item, Items, Level};
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The time, in seconds, that a hook may go without access to its keys before this is reported as a
-/// fault that blocks changes. It is long enough to outlast a leader election.
+/// The time, in seconds, that a hook may go without access to its keys before it is reported as
+/// unable to apply changes. The time is long enough that a leader election causes no such report.
 const CUT_OFF_MAX: u64 = 10;
 
 /// Converts each hook's status to an item of this host's report.
@@ -99,7 +99,6 @@ impl HookStatus {
 }
 
 impl Condition {
-    /// Returns the severity of this condition in the host's report.
     fn level(self) -> Level {
         match self {
             Self::Waiting | Self::Held | Self::Failing | Self::Stopped | Self::RolledBack => {

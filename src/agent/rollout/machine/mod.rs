@@ -29,7 +29,6 @@ pub(super) const PRECEDENCE_MAX: Duration = Duration::from_secs(30);
 /// restore that lost the request, and from a missed status update.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The hook settings that affect the rollout state machine.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Options {
     /// The number of hosts that may apply a change at once. `None` if the hook has no `rollout`
@@ -232,8 +231,9 @@ impl Machine {
             (&old.view.state, &old.view.content, old.is_new)
                 == (&target.view.state, &target.view.content, target.is_new)
         };
-        // If the rollout is halted, request a turn again even if the values are unchanged. The halt may not apply to
-        // the same values at a newer index.
+        // Request a turn again at once if the target has changed. During a halt, do so even if only
+        // its index has changed. A halt does not block the failed values if they are written again
+        // after a fix.
         let is_halted = matches!(self.obstacle, Some((Obstacle::Halted { .. }, _)));
         if self.queue_status.is_some() && (is_halted || !self.target.as_ref().is_some_and(is_same))
         {
@@ -243,11 +243,11 @@ impl Machine {
         self.target = Some(target);
     }
 
-    /// Forgets which version of the keys to apply. Called while the hook is paused because a new
-    /// cluster lacks its keys.
+    /// Forgets which version of the keys to apply. Called while the hook is paused because the
+    /// cluster was replaced, and the new cluster does not have the hook's keys yet.
     ///
-    /// If the hook takes part in a rollout and has no unfinished change, the host then reports that
-    /// it has applied no keys.
+    /// If the hook takes part in a rollout and has no unfinished change, sets an empty target. The
+    /// host then reports to the rollout that it has applied no keys.
     pub(crate) fn hold(&mut self) {
         self.cancel();
         self.obstacle = None;
@@ -273,8 +273,8 @@ impl Machine {
     /// Schedules a completed rollback to run again. Call this if another program has changed the
     /// restored files.
     ///
-    /// Does nothing if the hook sets `rollout`. Such a hook needs a turn for this, and its turn has
-    /// already ended.
+    /// Does nothing if the hook sets `rollout`. The hook may then roll back only during its turn,
+    /// and the turn has already ended.
     pub(crate) fn repair_rollback(&mut self) {
         if let Progress::Undone {
             view,

@@ -259,9 +259,9 @@ impl Machine {
         if is_ask {
             self.inability = None;
         }
-        // After asking for a turn, forget that `Applied` was reported, so that it can be sent
-        // again. The request for the turn may have overwritten that status in the cluster, even if
-        // the request appeared to fail.
+        // A request for a turn can replace this host's `Applied` status in the cluster, even if the
+        // request appears to fail. Forget that `Applied` was reported, so that the host does not
+        // skip its next `Applied` report as a duplicate.
         if is_ask && matches!(self.reported, Some((RolloutStep::Applied { .. }, _))) {
             self.reported = None;
         }

@@ -38,7 +38,8 @@ pub(crate) struct AffectedService {
     pub(crate) can_withdraw: bool,
 }
 
-/// The state of the host at one moment.
+/// A snapshot of the host's services, its daemon and its connection to the cluster. A rollout turn
+/// chooses its next action from it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Observation {
     /// Whether the host's daemon is unresponsive. If so, the state of the services is unknown.
@@ -53,9 +54,11 @@ pub(crate) struct Observation {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServiceStatus {
     pub(crate) announcement: Announcement,
-    /// Whether the announcer has written or removed its key, and still waits for `stop-delay` or
-    /// for the hooks that watch the key. Also true if an announced service has failed its last
-    /// health check.
+    /// Whether the service's announcement is not yet stable. This is true in two cases:
+    ///
+    /// - The announcer has written or removed its key, and is still waiting for `stop-delay` to
+    ///   elapse or for hooks to apply that change.
+    /// - The service is still announced, but has failed its last health check.
     pub(crate) is_settling: bool,
     /// A hook, such as a load balancer's, that watches the service's key and has not yet applied
     /// the key's last write or removal.

@@ -42,19 +42,18 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// daemon. It lets announcers, and the hooks that watch their keys, catch up.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The limit on two delays caused by an outage, or by waiting for another hook such as a load
-/// balancer's:
-///
-/// - How long the timeout of the command or `verify` is paused.
-/// - How long a rollback is delayed.
+/// The maximum time for which an outage can pause the timeout of the hook's command or `verify`, or
+/// delay a rollback. An outage means that the cluster or the local daemon is unreachable. The same
+/// limit applies to waiting for another hook, such as a load balancer's.
 ///
 /// A limit is needed because the change itself may have disconnected the host. Only a rollback
 /// would end that outage.
 const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// The time that an announcer normally takes to notice a started service. If a withdrawn service is
-/// still not announced after this delay, the `healthy-for` countdown pauses, because some faults
-/// only show once the service gets traffic.
+/// The time that an announcer normally takes to notice a started service.
+///
+/// If a withdrawn service is still not announced after this delay, the `healthy-for` countdown
+/// pauses. An unannounced service gets no traffic, and some faults show only under traffic.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// The maximum wait for a service to be announced again when a newer change is pending. It counts
@@ -336,11 +335,11 @@ impl Turn {
 
     fn is_clock_paused(&self) -> bool {
         // Pause the timeout during an outage, or while waiting for a hook such as a load
-        // balancer's. Limit the pause to `EXTENSION_MAX`, because the change itself may have caused
-        // the outage.
+        // balancer's.
         //
-        // The limit does not apply while the turn is withdrawing services, or announcing the
-        // withdrawn services again.
+        // Limit the pause to `EXTENSION_MAX`, because the change itself may have disconnected this
+        // host, and only a rollback would end that outage. The limit does not apply while the turn
+        // is withdrawing services, or announcing the withdrawn services again.
         let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
             || self.phase == TurnPhase::Returning && !self.plan.withholds;
         if is_extension && self.clock.waited >= EXTENSION_MAX {
@@ -433,8 +432,12 @@ impl Turn {
         service.may_be_announced() || service.status.is_settling
     }
 
-    /// Describes why `service` cannot be withdrawn: either a hook that watches its key is failing,
-    /// or its announcer has not reacted in time. Returns `None` if neither is the case.
+    /// Describes why `service` cannot be withdrawn, or returns `None` if there is no fault. The
+    /// possible faults are:
+    ///
+    /// - A hook that watches the service's key, such as a load balancer's, is failing and so cannot
+    ///   confirm the withdrawal.
+    /// - The service's announcer has not removed the key in time.
     fn find_withdrawal_fault(&self, service: &TrackedService) -> Option<String> {
         let key = &service.planned.key;
         if let Some(follower) = &service.status.follower

@@ -11,8 +11,11 @@ use crate::fleet::rollout::coordinator::rules::Rule;
 /// The time after which a stopped announcer is no longer expected to restart. It exceeds the unit's `RestartSec`.
 const RESTART_GRACE: Duration = Duration::from_secs(7);
 
-/// The time for a signal from the hook's command to take effect. If an announcer exits this soon
-/// after the command, and systemd gives no cause, the stop counts as deliberate.
+/// The time that a service may take to exit after the hook's command has sent it a signal.
+///
+/// If the service's announcer exits within this time after the command, and systemd gives no cause,
+/// the command is assumed to have stopped the service on purpose. The turn then does not expect the
+/// service back.
 const SIGNAL_DELAY: Duration = Duration::from_millis(500);
 
 /// The time to wait for another host to take over when the only instance of a service has died.
@@ -186,8 +189,9 @@ impl TrackedService {
         match self.status.stop {
             Some(StopRequest::Stop) => true,
             Some(StopRequest::Restart) => false,
-            // systemd has not said why the service stopped. Treat the stop as deliberate only if it
-            // came right after the hook's command.
+            // systemd has not said why the service stopped. The hook's command may have stopped it
+            // with a signal. So treat the stop as deliberate if it came right after the command,
+            // and the service was not restarted in between.
             None => !self.has_started && self.running_for <= SIGNAL_DELAY,
         }
     }

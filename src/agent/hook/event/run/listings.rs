@@ -135,9 +135,11 @@ impl Run {
         }
     }
 
-    /// Queues changes that the watch will not deliver: missed changes, or the initial `get` events.
-    /// Each is given the last handled index, so that handling it does not move the point from which
-    /// the watch resumes.
+    /// Queues events that the watch will not deliver: missed changes, or the `get` events with
+    /// which a hook can report the existing keys at startup.
+    ///
+    /// Gives each event the index that the hook has already reached, so that handling the event
+    /// does not move the point from which the watch resumes.
     fn enqueue_past(&mut self, items: Vec<Item>) {
         let position = self.ledger.handled();
         self.backlog = items
@@ -147,9 +149,10 @@ impl Run {
     }
 
     /// Queues the changes that the watch missed because they had already left the event history.
+    /// `read` holds the keys and events that were fetched to reconstruct those changes.
     ///
-    /// `read` is `None` if another compaction happened while those changes were being recovered.
-    /// The watch is then restarted, to learn the oldest revision that is still available.
+    /// `read` is `None` if the history was compacted during that fetch. The watch is then
+    /// restarted, to learn the oldest revision that is still available.
     pub(super) fn handle_gap(&mut self, read: Option<CatchUp>) {
         let Some(CatchUp {
             mut listing,
@@ -163,9 +166,10 @@ impl Run {
         self.omit_nul(&mut listing);
         self.note_store(&listing);
         if self.plan.subject.api == Api::V3 && !exempts_ahead {
-            // Forget which changes were handled out of order, so that the command runs for them
-            // again. The listing may hold older values for the same keys, and those must not be the
-            // last values that the command sees.
+            // The hook may already have handled changes that are newer than the listing. The
+            // listing would then pass older values of those keys to the command. Forget that the
+            // newer changes were handled, so that they run again and the command sees the newest
+            // values last.
             self.ledger.forget_ahead();
         }
 

@@ -33,7 +33,7 @@ use crate::client::Client;
 use crate::cluster::Address;
 use crate::util::backoff::jitter;
 
-/// The delay before a watch or a read is tried again.
+/// The delay before a failed watch or read is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// An error that stops an event hook although no shutdown was requested.
@@ -520,7 +520,6 @@ impl Run {
         }
     }
 
-    /// Records a command's success or failure in the hook's status.
     fn note_outcome(&self, outcome: &Outcome) {
         let now = status::now();
         let is_idle = self.running.is_empty();

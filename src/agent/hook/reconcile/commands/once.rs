@@ -77,8 +77,11 @@ impl From<ApplyError> for OnceError {
     }
 }
 
-/// Ensures that a hook's files are in place. If a file changes, the hook's command is marked as
-/// pending, and the hook service runs it later.
+/// Writes a hook's files for `etcdctl hook write`, without running the hook's command. If a file
+/// changes, marks the command as pending, so that the hook service runs it later.
+///
+/// If writing is blocked for now, succeeds if usable files already exist. Without usable files,
+/// retries until `deadline`.
 ///
 /// # Errors
 ///
@@ -100,9 +103,11 @@ pub(crate) async fn write_once(
             done => return done,
         };
 
-        // The files cannot be written now, so succeed if usable files already exist. The files of
-        // the hook's previous definition count too: an edit may have changed the output paths, and
-        // the service uses the old files until the host gets its turn.
+        // The new files cannot be written now. Succeed anyway if the service already has usable
+        // files.
+        //
+        // Also accept the files of the hook's previous definition. An edit may have changed the
+        // output paths, but the service uses the old files until the host gets its turn.
         if has_usable_files(&plan) || plan.previous.as_deref().is_some_and(has_usable_files) {
             print(
                 Some(&plan.name),
@@ -219,8 +224,9 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
         return Ok(attempt.restore().await?);
     }
 
-    // Render the current keys, because there are no saved files to restore. Install the result only
-    // if it equals what the hook last wrote, and the hook has no failed or unfinished change.
+    // There are no saved files to restore, so recreate the lost files from the current keys. Only
+    // the hook service may apply a new change. So install the result only if it equals what the
+    // hook last wrote, and the hook has no failed or unfinished change.
     let prepared = render(attempt).await?;
     let is_settled = matches!(attempt.record.progress, None | Some(Progress::Settled));
     let is_unchanged = prepared.files.as_ref().is_ok_and(|files| {
@@ -356,8 +362,9 @@ fn has_usable_files(plan: &StatePlan) -> bool {
     let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
 
     // After a failed change, accept the last good files even if some output files are missing. A
-    // rollback deletes the files that the change added, and then restarts the service. That restart
-    // may call `hook write`, which must not wait for the deleted files.
+    // rollback deletes the files that the change added, and then restarts the service. The
+    // service's `ExecStartPre` may run `etcdctl hook write`, which waits for the hook's files. It
+    // must not wait for the deleted ones.
     let has_failed =
         record.has_rolled_back() || matches!(record.progress, Some(Progress::Failed { .. }));
     if plan.rolls_back && has_failed && has_good_files(plan, &record) {

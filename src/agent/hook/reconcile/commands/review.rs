@@ -417,7 +417,6 @@ pub(crate) fn describe_error(error: &PrepareError, hides_source: bool) -> String
     }
 }
 
-/// Returns whether the cause is a type mistake, or an unknown filter, test or function.
 fn is_template_mistake(error: &PrepareError) -> bool {
     let PrepareError::Render(SandboxError::Template(cause)) = error else {
         return false;

@@ -75,9 +75,11 @@ pub(crate) struct Activation {
     process: TurnProcess,
     /// The host-wide lock that serializes the commands of different rollouts.
     lock: Option<Lock>,
-    /// The lock that keeps this hook's command from loading unchecked files. Other hooks of the
-    /// same service need this lock to install files for their `check`. It is held until the command
-    /// ends.
+    /// The lock shared by all hooks whose `check` runs the same program, such as `nginx`. A hook
+    /// takes it before installing files for its `check`.
+    ///
+    /// This hook holds the lock until its command ends, so that the command cannot load another
+    /// hook's unchecked files.
     pub(crate) service_lock: Option<Lock>,
     /// The outcome and output of the last failed command or `verify`. A success clears it.
     failure: Option<(Outcome, String)>,
@@ -116,9 +118,9 @@ impl Activation {
             return;
         }
 
-        // Do not count rendered files as newer if they match the files on disk. That happens when
-        // the keys are reverted during a rollback. Counting the files as newer would abort the
-        // rollback's `verify`.
+        // A turn can end early if the keys change and produce newer files. Do not count files as
+        // newer if they match the files on disk, as they do when the keys are reverted during a
+        // rollback. Counting them would abort the rollback's `verify`.
         let needs_no_write =
             |file: &Rendered| file.is_in_place() || is_left_alone(plan, record, file);
         let differ = |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(needs_no_write);
@@ -264,9 +266,9 @@ impl Attempt {
         let may_postpone = !keys.is_empty() && !terms.is_rollback && !terms.granted.is_overridden;
         if !keys.is_empty() {
             self.log(&format!("withdrawing {}", keys.join(", ")));
-            // Save the list of services before withdrawing them, because a restarted hook cannot
-            // discover withdrawn services. Ignore a failed save, because a later save reports the
-            // error if it persists.
+            // Save the state file, which lists the hook's services, before withdrawing them. If the
+            // hook restarts, it cannot rediscover services that are no longer announced. Ignore a
+            // failed save, because a later save reports the error if it persists.
             let _ = self.save().await;
         }
 

@@ -66,8 +66,8 @@ pub(crate) struct TrialRecovery {
     /// reserves space for a rollback.
     pub(crate) replaced: Vec<File>,
     /// Whether the hook's command succeeded during the last rollback, but a later step, such as
-    /// `verify`, failed. If so, the next rollback attempt first checks whether the service was just
-    /// slow to start.
+    /// `verify`, failed. The service may just have been slow to start, so the next rollback attempt
+    /// skips the command if the service has recovered by then.
     pub(crate) has_run_rollback: bool,
     pub(crate) withheld: Withheld,
 }
@@ -125,7 +125,6 @@ impl Change {
     }
 }
 
-/// The reason why a hook could not apply its keys.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ApplyError {
     #[error("{0}")]
@@ -416,7 +415,7 @@ impl Attempt {
         saved.map(|()| new)
     }
 
-    /// Records the change as applied, once its files are durable.
+    /// Waits until the change's files are durable, and then records the change as applied.
     pub(crate) async fn finish(&mut self, mut change: Change) -> Result<(), ApplyError> {
         change.wait_until_durable().await?;
 
@@ -460,11 +459,11 @@ impl Attempt {
         }
     }
 
-    /// Protects existing files from a hook that finds no keys because it uses the wrong API (v2 or
-    /// v3). Fails if both of these conditions hold:
+    /// Protects existing files from a hook that has found none of its keys, perhaps because it uses
+    /// the wrong API (v2 or v3). Fails if both of these conditions hold:
     ///
     /// - The hook would overwrite a non-empty file that it did not write.
-    /// - The hook's keys may exist in the other keyspace.
+    /// - The hook's keys may exist in the other API's keyspace.
     async fn refuse_unmanaged_overwrite(&self, changed: &[&Path]) -> Result<(), ApplyError> {
         let is_foreign = |dest: &&&Path| {
             !self.record.files.contains_key(**dest)
@@ -517,7 +516,8 @@ impl Attempt {
     }
 }
 
-/// Returns whether disk syncs may run concurrently. They stay sequential for a hook that may have to undo its change.
+/// Returns whether disk syncs, such as those of the state file and the new files, may run
+/// concurrently. Always false for a hook that may have to undo its change.
 fn overlaps_disk_work(plan: &StatePlan) -> bool {
     // Limit the number of files, because concurrent syncing keeps up to three extra descriptors
     // open per file.

@@ -25,7 +25,10 @@ pub(crate) struct DeferredWork {
 }
 
 /// Opens the files that a change is about to replace: the state file, the old output files, and
-/// their backups. Holding them open postpones the slow freeing of their disk blocks.
+/// their backups.
+///
+/// Replacing a file normally frees its disk blocks at once, which is slow and would delay the
+/// hook's command. The blocks of an open file are not freed until it is closed.
 pub(crate) fn open_replaced(plan: &StatePlan, new: &[NewFile]) -> Vec<File> {
     let old = new.iter().map(|file| file.old.to_path_buf());
     let backups = new

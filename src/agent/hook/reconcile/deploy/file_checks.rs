@@ -72,11 +72,12 @@ impl Attempt {
         self.check_each(&copies).await
     }
 
-    /// Installs the new files and runs the hook's `check`. Does nothing if the check has already
-    /// passed, or if the hook's command does not need to run.
+    /// Installs the new files provisionally, and runs the hook's `check`, which needs all files in
+    /// place. Does nothing if the check has already passed, or if the hook's command does not need
+    /// to run.
     ///
-    /// The old files are restored if the check fails, or if `change` is dropped before
-    /// [`Attempt::replace`].
+    /// The old files are restored if the check fails. They are also restored if `change` is dropped
+    /// without a call to [`Attempt::replace`].
     pub(crate) async fn check_together(&self, change: &mut Change) -> Result<(), ApplyError> {
         let Some(check) = self.plan.hook_check() else {
             return Ok(());

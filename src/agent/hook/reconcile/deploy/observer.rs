@@ -198,8 +198,9 @@ async fn query_unit(service: &LocalService, announcers: &[Item]) -> Option<(Stri
         return Some((unit.to_owned(), UnitState::query(unit).await?));
     }
 
-    // Derive the unit's name from the key, because announcers up to 0.3.0 do not report the name.
-    // This works only for the packaged `etcd-announce@` unit.
+    // Announcers of release 0.3.0 or older do not report their service's unit. Take its name from
+    // the key, `/services/<name>/...`, instead. Trust that name only if the packaged announcer unit
+    // `etcd-announce@<name>` is active.
     service
         .select(announcers)
         .find(|item| item.announcer.is_none())?;

@@ -1,6 +1,8 @@
 //! Runs a hook's command and `verify` during a turn, in which the host applies one change or
-//! rollback. The turn's state machine enforces the timeouts, because it sometimes needs to pause
-//! the countdown.
+//! rollback.
+//!
+//! The processes are started without a timeout. The turn's state machine enforces the timeouts
+//! instead, because it may need to pause the countdown, as during a cluster outage.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -59,8 +59,9 @@ impl Attempt {
                     .then(|| FileSet::load(&plan, &record).ok())?
             });
 
-            // Allow a rollback to the previous hook version even if its files are identical,
-            // because its commands may differ.
+            // A rollback normally needs last good files that differ from the new files. If the
+            // hook's definition has changed, allow a rollback even with identical files, because a
+            // rollback also returns to the previous definition's commands.
             let has_previous = good.is_some() && plan.find_previous(&record).is_some();
             let mut dests = plan.files.iter().map(|file| &file.dest);
             Ok(Comparison {
@@ -143,8 +144,9 @@ impl Attempt {
         change.is_forced = self.plan.is_guarded() || untried == UntriedSteps::Command;
         Box::pin(self.check_together(&mut change)).await?;
 
-        // Skip the command if it already ran before the hook was stopped, and the service is healthy.
-        // The command itself may have stopped the hook, for example by rebooting the host.
+        // The hook may be resuming an interrupted change, for example because its command rebooted
+        // the host. Do not repeat a command that has already run, unless the hook has a `verify`
+        // that does not pass.
         let is_resumed =
             has_run && (self.plan.verify.is_none() || self.probe_service().await == Some(true));
         let mut activation = self.withdraw(terms, is_resumed).await?;
@@ -180,9 +182,10 @@ impl Attempt {
         Ok(is_due)
     }
 
-    /// Writes the new files beside the old ones, and runs their checks. Also checks the unchanged
-    /// files if the hook is defined in a key, and that definition has not yet succeeded on this
-    /// host.
+    /// Writes the new files beside the old ones, and runs their checks.
+    ///
+    /// If the hook is defined in a key, a new definition may have different checks. So until that
+    /// definition has succeeded on this host, the unchanged files are checked too.
     async fn check_version(&self, prepared: Prepared) -> Result<Change, ApplyError> {
         if !self.plan.is_untried(&self.record) {
             return self.write_and_check(prepared).await;
@@ -246,8 +249,11 @@ impl Attempt {
         Ok(())
     }
 
-    /// Writes the output files again, but only if `prepared` has the content that the hook last
-    /// applied. Returns whether the files were written. Does not run the hook's command.
+    /// Recreates lost output files from the rendered files in `prepared`, without running the
+    /// hook's command. Returns whether the files were written.
+    ///
+    /// Replaces no file if `prepared` differs from what the hook last applied, because that would
+    /// apply a new change.
     pub(crate) async fn rewrite(&mut self, prepared: Prepared) -> Result<bool, ApplyError> {
         let change = self.write_and_check(prepared).await?;
         if change.digests != self.record.files {
@@ -393,9 +399,10 @@ impl Attempt {
             let _ = self.save().await;
         }
 
-        // Skip the hook's command only if it already succeeded in the previous rollback attempt.
-        // Good health alone does not justify skipping it, because the service may still have the
-        // bad files loaded.
+        // A rollback normally restores the files and runs the hook's command. Skip both if a
+        // previous rollback attempt has completed them, the files are still in place, and the
+        // service has recovered. Recovery alone is not enough, because a healthy service may still
+        // have the bad files loaded.
         let is_resumed = self.recovery.has_run_rollback
             && !self.lacks_good_files().await
             && self.has_recovered().await;

@@ -31,19 +31,21 @@ impl Attempt {
         self.recovery.withheld = Withheld::default();
     }
 
-    /// Lets the hook's services be announced again after an attempt to apply a change.
+    /// Lets the hook's withdrawn services be announced again after an attempt to apply a change.
     ///
-    /// Does nothing if the hook's command has yet to succeed and services from its `services`
-    /// setting are withdrawn. Clients must not reach a service whose files are unverified.
+    /// If the hook names the services in its `services` setting, keeps them withdrawn until its
+    /// command has succeeded. Clients must not reach a service whose files are unverified.
     pub(crate) fn release_unless_pending(&mut self) {
         if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
             self.release_services();
         }
     }
 
-    /// Handles any lease file that the hook left behind before it restarted. Such a file keeps the
-    /// hook's services from being announced. Keeps the lease if the hook's command is still
-    /// pending, and releases it if not.
+    /// Takes over or releases any lease file that the hook left behind before it restarted. The
+    /// file tells announcers not to announce the hook's services.
+    ///
+    /// Keeps the lease if the hook withdraws its services during a change, and its command has yet
+    /// to succeed. Clients must not reach a service whose files are unverified.
     pub(crate) fn inherit_lease(&mut self) {
         if self.plan.withholds() && self.record.is_command_pending {
             let selection = Selection {

@@ -255,9 +255,12 @@ impl Follower {
         }
     }
 
-    /// Updates the local copy of the keys to `index`, the store index at which the last of
-    /// `watches` was established. Returns `Break` if the readable key range has changed, so that a
-    /// watch must be restarted.
+    /// Brings the local copy of the keys up to date after all `watches` have connected. `index` is
+    /// the store index at which the last one connected.
+    ///
+    /// A running v3 watch keeps its key range even if the user's permissions change. Returns
+    /// `Break` if that range no longer matches the readable keys, so that the watch must be
+    /// restarted.
     async fn catch_up(
         &mut self,
         index: u64,
@@ -388,8 +391,9 @@ impl Follower {
 
     /// Starts taking a consistent snapshot of the keys, at index `at_least` or later.
     ///
-    /// Picks an index that does not fall in the middle of a transaction, and checks whether all
-    /// watches have reached it. If no such index is known, rereads all keys instead.
+    /// The watches advance independently, so the snapshot must wait until all of them have reached
+    /// one index, the *barrier*. Picks a barrier that is not in the middle of a transaction, and
+    /// checks the watches against it. If no barrier can be found, rereads all keys instead.
     async fn set_barrier(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
         let at_least = at_least.max(self.replica.index());
         self.replica.barrier = self.find_barrier(at_least).await;
@@ -407,7 +411,9 @@ impl Follower {
     /// Chooses an index at which to take a consistent snapshot of the keys. The index is not below
     /// `at_least`, and not in the middle of a transaction.
     ///
-    /// In v3, `at_least` itself qualifies, because a transaction has a single revision.
+    /// A v3 transaction has a single revision, so `at_least` itself qualifies. A v2 transaction can
+    /// span several indices, so a member's current index is used instead. Returns `None` if that
+    /// member provides no usable index.
     async fn find_barrier(&self, at_least: u64) -> Option<u64> {
         if self.subjects[0].api == Api::V3 {
             return Some(at_least);
@@ -419,9 +425,10 @@ impl Follower {
         let (member, _) = watched.max_by_key(|(_, part)| part.tree.index)?;
         let status = fetch_status(&self.client, member.as_ref()?).await.ok()?;
 
-        // Return the index only if the server is oxetcd. The hook will ask the server whether the
-        // watches have received all events up to this index. Other etcd implementations cannot
-        // answer that, and may lose events.
+        // Return the index only if the server is oxetcd. Before taking the snapshot, the hook must
+        // ask whether the watches have received all events up to this index. Other etcd
+        // implementations cannot answer that, and may lose events. For them, `None` makes the
+        // caller reread all keys instead.
         (status.is_oxetcd && status.index >= at_least).then_some(status.index)
     }
 

@@ -19,9 +19,11 @@ pub(crate) struct Replica {
     pub(crate) parts: Vec<Part>,
     pub(crate) warnings: Warnings,
     pub(crate) barrier: Option<u64>,
-    /// The changes that are buffered until the keys have been snapshotted at index `barrier`,
-    /// because they are newer than that index. Each is paired with the position of its watch in
-    /// `parts`. A timeout in `Follower` limits how long they are buffered.
+    /// The watch events that are newer than `barrier`, the store index at which a snapshot is being
+    /// taken. They must not appear in that snapshot, so they are buffered until all watches have
+    /// reached `barrier`. A timeout in `Follower` limits the wait.
+    ///
+    /// Each entry includes the position of its watch in `parts`.
     held: Vec<(usize, Changes)>,
     /// The keys of all `parts`, merged into one tree. It is set only while the parts are known to
     /// be consistent with each other.
@@ -81,7 +83,10 @@ impl Replica {
     }
 
     /// Replaces the cached keys with freshly read `trees`, which must include every change received
-    /// so far. Discards any buffered watch events, and returns the highest index among them.
+    /// so far.
+    ///
+    /// Discards any buffered watch events, because `trees` already has their changes. Returns the
+    /// highest index among those events, so that the hook can still report that index as applied.
     pub(crate) fn replace(&mut self, trees: Vec<Tree>) -> Option<u64> {
         for (part, tree) in self.parts.iter_mut().zip(trees) {
             part.reached = tree.index;
@@ -110,9 +115,9 @@ impl Replica {
                 // Drop events at or below `part.reached`, because the tree is already up to date at
                 // that revision.
                 //
-                // Such events can occur if a key was created and then deleted. A query may have
-                // found no net change, and advanced `reached` before the watch delivered the two
-                // events.
+                // `reached` can be ahead of the watch, because it also advances when a query to the
+                // member shows that the keys are unchanged. That query misses a key that was
+                // created and deleted again, but the watch still delivers both events.
                 events.retain(|event| revision_of(event) > part.reached);
 
                 let due = events.partition_point(|event| revision_of(event) <= limit);
@@ -141,7 +146,10 @@ impl Replica {
     }
 
     /// Takes a snapshot of the keys at `index`. Every watch must have delivered its events up to
-    /// that index. Clears `barrier`, which held back later changes, and returns those changes.
+    /// that index.
+    ///
+    /// Later changes were buffered while the watches caught up. Ends that buffering, and returns
+    /// the buffered changes without applying them.
     pub(crate) fn settle(&mut self, index: u64) -> Vec<(usize, Changes)> {
         for part in &mut self.parts {
             part.tree.index = index;

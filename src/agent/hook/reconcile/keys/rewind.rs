@@ -20,11 +20,12 @@ use crate::fleet::rollout::View;
 enum PastSource {
     /// The store's own history of v2 events or v3 revisions.
     Store,
-    /// A fallback for when the store's history no longer reaches back to the wanted index. It reads
-    /// the keys at a later index, where they may still have had the same values.
+    /// The store's history at a later index, for when it no longer reaches back to the wanted
+    /// index.
     ///
-    /// That index is just before the oldest write that is newer than the wanted index and has not
-    /// been overwritten.
+    /// Among the existing keys that were modified after the wanted index, this finds the oldest
+    /// modification, and reads all keys as they were just before it. The result is a guess, so
+    /// `read_past` checks it against the wanted digest.
     RecentStore,
     /// The audit log that `etcdctl history` shows. It covers only some prefixes.
     History,

@@ -29,8 +29,11 @@ pub(crate) const SETTLE_MAX: Duration = Duration::from_secs(3);
 /// The maximum number of attempts to read several keys consistently, at the same store index.
 const ATTEMPTS_MAX: usize = 8;
 
-/// The number of attempts that use event replay to bring several listings to the same store index.
-/// Any further attempts list the keys again instead, and compare the results.
+/// The number of attempts at a consistent read that use event replay.
+///
+/// Each watched key is read separately, so the results may be at different store indices. The first
+/// attempts bring the older results up to date by replaying events. Later attempts instead read
+/// those keys again, and check that they have not changed.
 const REPLAYS_MAX: usize = 2;
 
 #[derive(Debug, thiserror::Error)]
@@ -57,9 +60,10 @@ pub(crate) async fn read_state(
 }
 
 /// Reads a linearizable snapshot of the watched keys, and returns one tree per item of `subjects`.
+/// In v2, waits for the member to reach index `at_least`.
 ///
-/// In v2, waits for the member to reach index `at_least`. A key that the user may no longer read
-/// keeps its value from `earlier`.
+/// `earlier` is the previous snapshot. If the user has lost permission to read a key, the key keeps
+/// its value from `earlier`, so that it does not appear deleted.
 pub(crate) async fn read_parts(
     client: &Arc<Client>,
     subjects: &[Subject],
@@ -97,9 +101,9 @@ pub(crate) async fn read_part(
     earlier: Option<&Tree>,
     warnings: &mut Warnings,
 ) -> Result<Tree, ReadError> {
-    // `listed` says which keys this read covers, and `watched` says which keys the watch covers.
-    // They are separate, because in v3 the permissions may limit the watch to fewer keys than the
-    // read.
+    // The user may lack permission to read some of the hook's keys. `listed` says whether this read
+    // includes all of those keys, and `watched` says whether the watch does. In v3, the permissions
+    // may allow a complete read but only a partial watch.
     let (mut tree, listed, watched) = if subject.api == Api::V2 {
         let (index, node, coverage) = listing::read_tree(client, subject, index).await?;
         (Tree::new(&subject.key, index, node), coverage, coverage)
@@ -129,12 +133,13 @@ pub(crate) async fn read_part(
     Ok(tree)
 }
 
-/// Brings every tree in `parts` up to the store index of the last tree. If that fails for a tree,
-/// returns the tree's watched key as the error.
+/// Brings every tree in `parts` up to the store index of the last tree, so that they form one
+/// consistent snapshot. Their indices can differ, because they were read one after another. On
+/// failure, returns the watched key of the tree that could not be updated.
 ///
-/// Normally replays the events between the two indices. With `may_compare`, instead rereads each
-/// tree's keys, and succeeds if they are unchanged. Rereading needs no events, but misses a key
-/// that was created and deleted between the two reads.
+/// Normally replays the events that a tree has missed. The caller sets `may_compare` once replaying
+/// has failed. Each tree is then reread instead, and must be unchanged. Rereading needs no events,
+/// but misses a key that was created and deleted between the two reads.
 async fn align<'s>(
     client: &Arc<Client>,
     subjects: &'s [Subject],

@@ -262,7 +262,8 @@ fn override_attributes(mut attributes: Attributes, mode: Option<u32>, owner: Own
     attributes
 }
 
-/// Returns whether a file has the given `mode` and `owner`. A value that is not set matches any file.
+/// Returns whether a file has the given `mode` and `owner`. A mode, user or group that is `None`
+/// matches any file.
 pub(super) fn has_attributes(found: &Metadata, mode: Option<u32>, owner: Owner) -> bool {
     mode.is_none_or(|mode| mode == found.mode() & MODE_BITS) && owner.is_owner_of(found)
 }
@@ -295,9 +296,11 @@ pub(super) fn create_directory_of(file: &Path) -> Result<(), WriteError> {
 }
 
 impl NewFile {
-    /// Stages the new file for the `check` command, under a temporary name that keeps the
-    /// destination's extension. The command may depend on that extension. The file is copied into
-    /// `directory` if one is given, and is otherwise renamed in place.
+    /// Stages the new file for the `check` command. Gives it a temporary name with the
+    /// destination's extension, because the command may depend on that extension.
+    ///
+    /// If `directory` is given, copies the file there. If not, renames the file within the
+    /// destination's directory.
     pub(super) fn begin_check(&self, directory: Option<&Path>) -> io::Result<CheckedFile> {
         let path = match directory {
             // Include a digest of the path, because files in different directories may have the same name.

@@ -24,7 +24,7 @@ pub(crate) use super::render::PrepareError;
 /// The result of rendering a hook from one snapshot of its keys.
 #[derive(Clone, Debug)]
 pub(crate) struct Prepared {
-    /// The store index of the snapshot.
+    /// The store index at which the keys were read.
     pub(crate) index: u64,
     /// The digest of the watched keys. Empty for a hook with templates, which compares its rendered
     /// files instead.
@@ -148,10 +148,10 @@ impl Prepared {
     }
 }
 
-/// Renders the templates. Dropping the future cancels the rendering.
+/// Renders the hook's templates with the keys in `tree`. Dropping the future cancels the rendering.
 ///
-/// `claimed` is the result of locking the output files. A locking or rendering error is stored in
-/// [`Prepared::files`].
+/// The caller must first try to lock the output files, and pass the result as `claimed`. If locking
+/// failed, nothing is rendered. A locking or rendering error is returned in [`Prepared::files`].
 pub(crate) async fn prepare(
     plan: Arc<StatePlan>,
     tree: Arc<Tree>,

@@ -69,7 +69,6 @@ impl From<SandboxError> for PrepareError {
     }
 }
 
-/// A hook's templates, with the context needed to load and render them.
 pub(crate) struct Templates<'h> {
     pub(crate) hook_name: &'h str,
     pub(crate) hook: &'h Hook,

@@ -87,9 +87,9 @@ pub(crate) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<
         .filter_map(|dest| dest.parent())
         .collect();
 
-    // Find the backups that old releases left beside the rendered files, where a service could load
-    // them by mistake. Scan whole directories, to include backups of files that are no longer
-    // rendered.
+    // Old releases kept backups beside the rendered files, where a service could load them by
+    // mistake. Move or remove those backups. Scan whole directories, to include backups of files
+    // that are no longer rendered.
     for entry in directories
         .into_iter()
         .flat_map(fs::read_dir)

@@ -45,9 +45,9 @@ impl DriftDetector {
         record: &RenderRecord,
         now: u64,
     ) -> BTreeMap<PathBuf, ForeignChange> {
-        // Reset the tracking of mode and owner for each file that the hook has rewritten. A
-        // rollback may restore an older mode, which must not be reported as another program's
-        // change.
+        // A wrong mode or owner is reported only if the file had the configured ones earlier
+        // (`had_attributes`). Clear that flag for each file that the hook has rewritten. A rollback
+        // may restore an older mode, which must not be reported as another program's change.
         for (dest, had_attributes) in &mut self.seen {
             *had_attributes &= self.written.get(dest) == record.files.get(dest);
         }
@@ -153,9 +153,9 @@ pub(crate) fn correct_attributes(
             continue;
         }
 
-        // Skip the file if its configured `mode` or `owner` differs from that of its last good
-        // version. A rollback may just have reverted that setting, and correcting the file would
-        // apply the setting again.
+        // Skip the file if the hook's `mode` or `owner` setting has changed since the file was last
+        // applied successfully. The new setting may have failed and been rolled back, and
+        // correcting the file would apply it again.
         if !plan.rolls_back || !FileSet::has_other_attributes(plan, file) {
             result = result.and(output::correct_attributes(
                 &file.dest, file.mode, file.owner,
@@ -192,8 +192,9 @@ fn merge(
         // the file's ctime, which may have advanced since the edit, for example through a `chmod`.
         Some(found) if found.deviation == known.deviation && !known.is_restored => Some(known),
         Some(found) => Some(found),
-        // The file no longer has the external edit. With `drift: report`, forget the edit instead
-        // of marking it as restored, because the hook never restores content in that mode.
+        // The external edit has disappeared. That normally means that the hook has restored the
+        // file. With `drift: report`, the hook never restores content, so forget the edit instead
+        // of marking it as restored.
         None if leaves_edits && matches!(known.deviation, Deviation::Content(_)) => None,
         None => Some(ForeignChange {
             is_restored: true,

@@ -191,10 +191,14 @@ impl FileSet {
         self.lineage.add_state(state);
     }
 
-    /// Discards the saved files that preceded the last good files, unless a rollback could use
-    /// them. The older files are kept only if both conditions hold:
+    /// Discards the older set of files that is saved alongside the last good files, unless a
+    /// rollback could use it. The older set exists because the last good files may have succeeded
+    /// only on this host.
     ///
-    /// - They were rendered from `proven`, the version of the keys that succeeded on all hosts.
+    /// The older files are kept only if both conditions hold:
+    ///
+    /// - They were rendered from `proven`, the version of the keys that succeeded on all hosts, and
+    ///   the last good files were not.
     /// - They differ from `wanted`, the files about to be applied.
     pub(crate) fn keep_proven(&mut self, proven: Option<&str>, wanted: &BTreeMap<PathBuf, String>) {
         self.lineage.keep_proven(proven);
@@ -207,9 +211,10 @@ impl FileSet {
         }
     }
 
-    /// Returns the older version of these files that was kept for a rollback. Only the contents are
-    /// older: modes and owners come from `self`. Returns `None` if no older version was kept, or if
-    /// it had different paths.
+    /// Returns the older version of these files that was kept for a rollback.
+    ///
+    /// Only the contents are older: modes and owners come from `self`. Returns `None` if no older
+    /// version was kept, or if it had different paths.
     pub(crate) fn into_earlier(mut self) -> Option<Self> {
         let (lineage, mut contents) = self.lineage.into_earlier()?;
         self.lineage = lineage;

@@ -1,8 +1,8 @@
 //! Keeps the files that last succeeded on all hosts of a rollout, as a rollback target.
 //!
-//! A host's last good files were verified only on that host, and may still fail later. The host
-//! therefore keeps the previous version too. At the host's next turn, the cluster tells it which
-//! version is *proven*, meaning that it has succeeded on all hosts.
+//! Files that have passed verification on one host may still fail later, so the host keeps an older
+//! version too. At its next turn, the host learns which version is *proven*, meaning that it has
+//! succeeded on all hosts. The host then discards the older version if no rollback needs it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,10 +16,10 @@ const VERSIONS_MAX: usize = 16;
 /// The content of each file, in base64.
 pub(crate) type Contents = BTreeMap<PathBuf, String>;
 
-/// The rollback history of a hook's last good files. It records which versions of the keys produce
-/// those files, and may keep one older set of files.
+/// The versions of the keys that produce a hook's last good files, and optionally one older set of
+/// files to roll back to.
 ///
-/// Releases older than 0.4.0 ignore this history, and drop it when they save.
+/// Releases older than 0.4.0 ignore this data, and drop it when they save.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
     /// The digest of each version of the keys that renders to the last good files, newest first.
@@ -58,9 +58,9 @@ impl Lineage {
 
     /// Discards `self.earlier`, an older set of rendered files, unless a rollback needs them.
     ///
-    /// `state` is the digest of the keys that last succeeded on all hosts. The earlier files are
-    /// kept only if they were rendered from those keys, and this host's last good files were
-    /// rendered from other keys.
+    /// A rollback may have to restore the version of the keys that last succeeded on all hosts.
+    /// `state` is the digest of that version. The older files are needed if they match that
+    /// version, and this host's last good files do not.
     pub(crate) fn keep_proven(&mut self, state: Option<&str>) {
         let is_proven =
             |values: &[String]| state.is_some_and(|state| values.contains(&to_values(state)));

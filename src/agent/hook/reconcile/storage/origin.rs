@@ -95,8 +95,9 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         .as_deref()
         .zip(cluster)
         .is_some_and(|(known, found)| known != found);
-    // Treat a lower index as a sign that the cluster was reinstalled. The cluster id may not show a
-    // reinstall, because etcd derives the same id from the same members.
+    // If the cluster's index is lower than the one that the hook has recorded, assume that the
+    // cluster was reinstalled. Comparing cluster ids is not enough, because etcd derives the same
+    // id from the same members.
     let is_rewound = record.cluster == tree.cluster && tree.index < record.index;
     if !is_another && !is_rewound {
         return None;
@@ -104,8 +105,8 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
 
     let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
     let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
-    // Decide whether the hook's data has arrived in the new cluster. Finding just one of the
-    // expected keys is enough in two cases:
+    // The cluster was replaced, so the hook must pause until the keys that it used before are back.
+    // One of those keys is enough evidence in either of two cases:
     //
     // - The key has no TTL or lease, so an operator must have written it.
     // - The cluster received all its keys at once, for example from a backup.
@@ -119,9 +120,9 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         ..Hold::default()
     };
     let Some(origin) = origin else {
-        // Releases up to 0.2.0 did not record which keys the hook used, so they cannot be checked
-        // one by one. Pause the hook unless some existing key shows that the new cluster has the
-        // hook's data (see `suffices`).
+        // Releases up to 0.2.0 did not record which keys the hook used, so there is no list of keys
+        // to wait for. Keep the hook paused until any one of its watched keys meets either of the
+        // two conditions above.
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
 

@@ -34,7 +34,8 @@ pub(crate) struct RenderRecord {
     pub(crate) format: Option<u32>,
     /// The watched key. A v3 key has the prefix `v3:`.
     pub(crate) key: String,
-    /// The cluster id, if a member has reported it.
+    /// The ID of the cluster from which the keys were last applied, or `None` if no member reported
+    /// an ID.
     pub(crate) cluster: Option<String>,
     /// The store index of the keys that were last applied.
     pub(crate) index: u64,
@@ -132,11 +133,14 @@ impl RenderRecord {
         serde_json::from_slice(&std::fs::read(path).unwrap_or_default()).unwrap_or_default()
     }
 
-    /// Updates the record to match the hook's current settings. Selects file format 2 if the hook
-    /// has `verify`, rollback or `rollout`, and format 1 if not.
+    /// Updates the record to match the hook's current settings, which may have been edited since
+    /// the record was saved.
     ///
-    /// Also removes the files saved for a rollback, if the hook no longer rolls back or the record
-    /// was in format 1.
+    /// A hook with `verify`, rollback or `rollout` uses format 2 of the state file, and any other
+    /// hook uses format 1.
+    ///
+    /// Also removes any files saved for a rollback, if rollback is now off or the record was in
+    /// format 1.
     pub(crate) fn adapt(&mut self, plan: &StatePlan) -> Result<(), StateError> {
         let had_good = plan.good_path().exists();
         if self.format.is_none() || !plan.rolls_back {
@@ -179,8 +183,9 @@ impl RenderRecord {
     /// Forgets the recorded digests of the files that are about to be replaced. `next` holds the
     /// new digests.
     ///
-    /// This keeps the hook from mistaking its own writes for external edits if it crashes during
-    /// the replacement.
+    /// A file that differs from its recorded digest counts as edited by another program. If the old
+    /// digests survived a crash during the replacement, the hook would mistake its own new files
+    /// for such edits.
     pub(crate) fn forget_replaced(&mut self, next: &BTreeMap<PathBuf, String>) {
         for (dest, digest) in &mut self.files {
             if next.get(dest).is_some_and(|next| next != digest) {
@@ -242,15 +247,14 @@ pub(crate) struct RecordFile {
 }
 
 impl RecordFile {
-    /// Locks and reads the hook's state file.
+    /// Locks and reads the hook's state file, which records what the hook last applied.
     ///
-    /// Starts a fresh record in these cases:
+    /// Starts a fresh record if the file is damaged, or if the hook now watches a different `key`.
+    /// The hook then finds out what has changed by comparing its rendered files with those on disk.
     ///
-    /// - The file is damaged.
-    /// - The hook now watches a different `key`. A pending command is carried over. A hook that is
-    ///   defined in the cluster keeps its whole record, unless it has switched keyspaces.
-    ///
-    /// With a fresh record, the hook compares its rendered files with those on disk.
+    /// After a change of `key`, a command that has yet to succeed stays pending. If the hook's
+    /// definition is stored in the cluster and the keyspace is unchanged, the whole record is kept,
+    /// because a rollback needs the previous definition in it.
     ///
     /// # Errors
     ///

@@ -49,8 +49,12 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    /// Records that a hook has joined the rollout `group`, by writing and locking a marker file
-    /// next to the state file `state`. `directory` is the directory of the hook's file.
+    /// Writes and locks a marker file that records that a hook has joined the rollout `group`. If
+    /// the hook is later removed or edited, the marker tells the hook service which rollout to
+    /// leave.
+    ///
+    /// The marker is placed next to the state file `state`. `directory` contains the hook's
+    /// definition.
     pub(crate) fn note(state: &Path, directory: &Path, group: Group) -> Result<Self, StateError> {
         let name = digest([group.label().as_bytes(), group.hook.as_bytes()]);
         let path = state.with_file_name(format!(".{name}.{EXTENSION}"));
@@ -93,9 +97,11 @@ impl Note {
         hook.is_ok_and(|hook| !self.is_rollout_of(&hook))
     }
 
-    /// Returns whether a hook that is defined in a key has left this rollout, through removal or an
-    /// edit. An edited state hook leaves only once its new definition has been applied
-    /// successfully.
+    /// Returns whether a hook that is defined in a key no longer belongs to this rollout, because
+    /// its definition was removed or edited.
+    ///
+    /// An edit of a state hook is itself applied in the hook's old rollout. The hook therefore
+    /// stays in that rollout until the new definition has succeeded.
     fn is_obsolete_for_key_hook(&self, state: &Path) -> bool {
         let name = &self.group.hook;
         let Ok(hooks) = read_key_hooks(&self.directory, state) else {

@@ -101,8 +101,9 @@ impl UncheckedFiles {
 
 impl Drop for UncheckedFiles {
     fn drop(&mut self) {
-        // Restore the old files. If that fails, keep the saved old files and the undo journal that
-        // lists them, so that the hook's next attempt can retry and report the error.
+        // Restore the old files that the undo journal lists. After `commit` there is no journal, so
+        // nothing is restored. On failure, keep the journal and the saved old files, so that the
+        // hook's next attempt can retry and report the error.
         if restore_old_files(&self.plan).is_err() {
             return;
         }
@@ -190,8 +191,12 @@ fn restore_old_file(dest: &Path, old: OldFile) -> io::Result<()> {
         },
     }
 
-    // Remove the hard link that kept the old file. The link is left over if `dest` was never
-    // replaced, or if `dest` is a mount point.
+    // Remove `kept`, the hard link that preserved the old file. `install` normally renames it to
+    // `dest`, but leaves it behind in two cases:
+    //
+    // - `dest` was never replaced. Both paths then link to the same file, so the rename does
+    //   nothing.
+    // - `dest` is a mount point, so the content was copied instead.
     remove_if_exists(&kept)?;
     sync_directory_of(&target)
 }

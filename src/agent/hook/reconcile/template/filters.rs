@@ -149,7 +149,6 @@ fn apply_checked(state: &mut State, name: &str, mut arguments: Vec<Value>) -> Re
     }
 }
 
-/// Fails if a string value exceeds the size limit.
 fn check_text(value: &Value) -> Result<(), Error> {
     check_size(value.as_str().map_or(0, str::len))
 }

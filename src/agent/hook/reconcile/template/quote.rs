@@ -2,7 +2,6 @@
 
 use std::net::Ipv6Addr;
 
-/// The reason why a value cannot be quoted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum NotQuotable {
     #[error("a value has the control character U+{:04X}, which cannot be quoted", u32::from(*.0))]
@@ -32,7 +31,6 @@ pub(crate) fn is_host(text: &str) -> bool {
     }
 }
 
-/// Returns whether a string has only letters, digits, `-`, `_` and `.`, and begins with a letter or a digit.
 pub(crate) fn is_name(text: &str) -> bool {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     text.starts_with(|first: char| first.is_ascii_alphanumeric()) && text.bytes().all(is_allowed)

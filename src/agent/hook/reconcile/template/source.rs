@@ -1,11 +1,15 @@
-//! Rewrites a template's source to add checks that MiniJinja has no setting for. This module does no I/O.
+//! Rewrites a template's source to add checks that MiniJinja has no setting for. Line numbers are
+//! preserved. This module does no I/O.
 //!
-//! It rejects expression and `elif` chains that would overflow the compiler's stack. It also routes filters, slices and the
-//! operands of `~` through the checks in `filters`. Line numbers are preserved.
+//! - Filters, slices and the operands of `~` are wrapped in the checks from `filters`, which catch
+//!   mistakes such as undefined values.
+//! - An expression or a chain of `elif`s is rejected if it is long enough to overflow the
+//!   compiler's stack.
 
 use super::filters::{BROKE, CHECKED, DEFINED, OPERAND, is_checked};
 
-/// The limit on two measures of a template's complexity:
+/// The limit that keeps a template from overflowing the stack of MiniJinja's compiler. It applies
+/// separately to:
 ///
 /// - The number of tokens in one expression. In a list, only the longest item counts.
 /// - The number of `elif`s in an `if` block, plus those in the blocks that enclose it.
@@ -96,7 +100,7 @@ fn scan(text: &str, mut visit: impl FnMut(usize, usize)) -> Result<Insertions, T
     Ok(insertions)
 }
 
-/// The open `if` and `for` blocks.
+/// The `if` and `for` blocks that enclose the current position in a template.
 #[derive(Default)]
 struct Blocks {
     open: Vec<Block>,
@@ -209,7 +213,7 @@ struct Level {
     longest: usize,
     /// Whether the current operand follows Jinja's concatenation operator, `~`.
     is_concatenated: bool,
-    /// The offset of the current operand.
+    /// The byte offset in the template at which the current operand starts.
     operand: usize,
     /// The start and end offsets of `x`, if this bracket level is the subscript in `x[...]`.
     subject: Option<(usize, usize)>,

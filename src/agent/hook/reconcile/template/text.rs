@@ -21,7 +21,6 @@ pub(crate) const CHECKED: &str = "__checked_";
 /// operand can be converted to text.
 pub(crate) const OPERAND: &str = "__operand";
 
-/// Creates a MiniJinja error that fails the rendering with the message `reason`.
 pub(crate) fn invalid(reason: impl fmt::Display) -> Error {
     Error::new(ErrorKind::InvalidOperation, reason.to_string())
 }

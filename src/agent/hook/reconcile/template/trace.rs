@@ -211,18 +211,21 @@ pub(crate) fn find_origin(value: &Value) -> Origin {
     })
 }
 
-/// Records where a string value came from. Origins are looked up by the string's memory address, so
-/// the caller must use the returned value instead of the original. Values other than strings are
-/// returned unchanged.
+/// Records where a string came from, for use in type checks and error messages. Values other than
+/// strings are returned unchanged.
+///
+/// Origins are looked up by memory address, and the returned string may have a new address. The
+/// caller must therefore use it instead of the original.
 pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     let Some(text) = value.as_str().and_then(|_| value.to_str()) else {
         return value;
     };
     TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
 
-    // Rebuild the value from `text`, so that it has the memory address that was just recorded. The
-    // original may have a different address, because MiniJinja can store a short string inline.
-    // Leave a string that is marked `safe` as it is, because rebuilding would drop the mark.
+    // Rebuild the value from `text`, whose address was just recorded. MiniJinja may have stored a
+    // short original inline, at a different address.
+    //
+    // Do not rebuild a string that is marked `safe`, because that would drop the mark.
     if value.is_safe() {
         value
     } else {
@@ -314,11 +317,11 @@ fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
         .copied()
 }
 
-/// Formats a key for an error message, hiding the parts that a template may have built from a
-/// secret value.
+/// Formats a key for an error message. A template may have built the key's name from a secret
+/// value, so parts of the name may be replaced with `...`.
 ///
-/// Once the template has read any value, a path component is shown only if it exists in `tree` or
-/// appears in the template's source.
+/// A path component is shown if it exists in `tree` or appears in the template's source. If the
+/// template has not read any value yet, all components are shown.
 pub(crate) fn show_key(tree: &Tree, key: &str) -> String {
     TRACE.with_borrow_mut(|trace| {
         let key = excerpt(key);
@@ -335,8 +338,9 @@ pub(crate) fn show_key(tree: &Tree, key: &str) -> String {
 
         let shown = names.collect::<Vec<_>>().join("/");
         if shown == key {
-            // Nothing was redacted, so the error already identifies its key. Clear the recorded
-            // reads, so that the error does not also list them as possible causes.
+            // A template error normally lists the keys in `trace.reads` as possible causes. Nothing
+            // was redacted here, so the error already names the exact key. Clear the list, because
+            // it would add nothing.
             trace.reads.clear();
         }
         shown

@@ -141,10 +141,10 @@ impl Guard {
         }
     }
 
-    /// Reads the systemd journal of these units:
+    /// Reads recent systemd journal lines of the hook's services, for a failure report.
     ///
-    /// - The units that are named in the hook's `services` setting.
-    /// - The unit behind each announced service that the setting names.
+    /// Each name in the hook's `services` setting is tried as a unit name. If the name matches an
+    /// announced service, that service's unit is read too.
     async fn read_journal(&self) -> String {
         let names = self
             .attempt

@@ -17,11 +17,12 @@ use crate::util::backoff::Backoff;
 /// The backoff for retrying a failed `verify`. A retry can pass once the service has started or has been repaired.
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-/// A `verify` that has not passed on this host since it was edited.
+/// The retry state of a `verify` command that was edited, and has not passed on this host since the
+/// edit.
 pub(super) struct EditedVerify {
     due: Instant,
     backoff: Backoff,
-    /// The reason why the edited `verify` fails with the last good files.
+    /// The reason why the edited `verify` failed when it was tested against the running service.
     failure: Option<String>,
 }
 
@@ -59,8 +60,11 @@ impl EditedVerify {
 }
 
 impl Guard {
-    /// Returns the time of the next trial run of a newly edited `verify` command. Returns `None`
-    /// while a change is pending, because `verify` might fail until the new files are installed.
+    /// Returns when to test an edited `verify` command against the running service. The test keeps
+    /// a mistake in the command from being blamed on the next key change.
+    ///
+    /// Returns `None` if there is no edit to test, or the hook is paused. Also returns `None` while
+    /// a change is pending, because `verify` might fail until the new files are installed.
     pub(super) fn find_verify_due(&self) -> Option<Instant> {
         if !self.machine.is_current() || self.is_held {
             return None;

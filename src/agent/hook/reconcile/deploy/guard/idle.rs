@@ -1,5 +1,8 @@
-//! Long-polls the cluster while a hook with `rollout` is up to date. This replaces the hook's
-//! periodic rollout requests: the hook sends a new request only when the response may have changed.
+//! Avoids needless requests while a hook with `rollout` has nothing to apply.
+//!
+//! A hook normally reports its state to the cluster periodically, and learns the rollout's status
+//! from the response. An idle hook long-polls instead, and reports again only when the response may
+//! have changed.
 
 use std::time::{Duration, Instant};
 
@@ -57,8 +60,9 @@ impl Guard {
         // local daemon, because only the daemon ends the poll if the serving member fails.
         let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
 
-        // Keep sending periodic reports if the hook lacks permission to read some of its watched
-        // keys. Each report makes a member check for new keys that are hidden from the hook.
+        // Keep sending periodic reports if the hook lacks permission to read the keys below a
+        // watched key, or to watch its keys. The hook cannot notice changes to those keys itself,
+        // but each report makes a member check whether the hook's copy may be incomplete or stale.
         let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
         let reads_all = matches!(gap, None | Some(Gap::Key));
 
@@ -78,8 +82,9 @@ impl Guard {
             return Wakeup::Due;
         };
 
-        // Omit `proven`, because it is a digest of key values, which may be secret. `known` is sent
-        // in the request's URL, where a proxy could log it.
+        // Clear the `proven` field before sending the status, because the status goes in the
+        // request's URL, where a proxy could log it. The field is a digest of key values, and those
+        // values may be secret.
         let known = QueueStatus {
             proven: None,
             ..known.clone()

@@ -84,7 +84,8 @@ pub(crate) struct Guard {
     drift: DriftDetector,
     /// The status that was last reported.
     shown: Option<Status>,
-    /// The exit code, which is set when a failure stops the hook.
+    /// The code with which the hook must exit. Set when a failure stops the hook, or to 0 when a
+    /// change is interrupted.
     code: Option<u8>,
 }
 
@@ -238,8 +239,9 @@ impl Guard {
         }
     }
 
-    /// Returns whether the hook was restarted in the middle of a change, and has not yet rendered
-    /// the files needed to finish it. Always false for a hook that is defined in a local file.
+    /// Returns whether a hook that is defined in a key was restarted in the middle of a change, and
+    /// has not yet rendered the files needed to finish that change. If its definition has since
+    /// become unusable, it never will (see `is_stranded`).
     fn has_interrupted_version(&self) -> bool {
         self.attempt.plan.hook.source.is_some()
             && self.prepared.is_none()
@@ -279,10 +281,11 @@ impl Guard {
 
     /// Stores `latest` as the rendered files to apply next, with two exceptions:
     ///
-    /// - If identical files are already waiting for a halted rollout to resume, `latest` replaces
-    ///   them and waits too.
-    /// - If the cluster was replaced by one that lacks the hook's keys, the hook is paused and
-    ///   `latest` is dropped.
+    /// - During a halted rollout, a new host applies the last good keys, and postpones the current
+    ///   files in `turn.deferred`. If `latest` has the same values and content as those files, it
+    ///   is postponed in their place.
+    /// - If `latest.hold` is set, the cluster was replaced by one that lacks the hook's keys. The
+    ///   hook is then paused, and `latest` is dropped.
     fn accept(&mut self, latest: Prepared) {
         if self.turn.sources.is_outdated != latest.sources.is_outdated {
             self.machine.repeat(Instant::now());
@@ -373,8 +376,9 @@ impl Guard {
 
     async fn save(&mut self, progress: Progress) {
         if !self.attempt.plan.is_guarded() {
-            // Skip the save for a hook without `verify`, rollback or `rollout`. After a crash, such
-            // a hook needs only the `is_command_pending` flag, which is saved elsewhere.
+            // Report success without saving `progress` if the hook has no `verify`, rollback or
+            // `rollout`. After a crash, such a hook only needs to know whether its command must
+            // still run, and that flag (`is_command_pending`) is saved separately.
             return self.machine.saved(Ok::<_, String>(()), Instant::now());
         }
 

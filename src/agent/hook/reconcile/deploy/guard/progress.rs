@@ -17,8 +17,9 @@ impl Guard {
             None => record.has_never_passed(),
         };
 
-        // Keep reporting the hook as edited until its edited commands have run. They first run at
-        // the next key change, so a failure then may be caused by the edit rather than by the keys.
+        // Editing a hook's commands does not run them: they first run at the next key change. Keep
+        // reporting the hook as edited until they have succeeded, because a failure at that change
+        // may be caused by the edit rather than by the keys.
         let has_untried_commands = record
             .commands
             .as_ref()
@@ -127,10 +128,12 @@ impl Guard {
         });
     }
 
-    /// Returns the last applied index from the state file. Returns `None` in two cases:
+    /// Returns the index of the keys that the hook last applied, according to its state file.
+    /// Returns `None` if the hook has no rendered files to apply, or if the saved index is invalid
+    /// for one of these reasons:
     ///
-    /// - The index comes from another cluster.
-    /// - The index is higher than that of the current keys, as can happen after a restore.
+    /// - It comes from another cluster.
+    /// - It is higher than the index of the current keys, as can happen after a restore.
     fn find_saved_index(&self) -> Option<u64> {
         let record = &self.attempt.record;
         let is_same_cluster = record.cluster == self.attempt.client.cluster_id();

@@ -36,9 +36,10 @@ impl Guard {
         self.keep_good_files().await;
     }
 
-    /// Restores output files that have disappeared, for example from `/run` after a reboot. Then
-    /// runs the hook's command at once if the service is down and the host is not drained. In all
-    /// other cases, the command waits for a rollout turn.
+    /// Restores output files that have disappeared, for example from `/run` after a reboot.
+    ///
+    /// The hook's command must then run again, and normally waits for a rollout turn. If the
+    /// service is already down and the host is not drained, runs the command at once.
     async fn recover_lost_files(&mut self) -> Result<(), ApplyError> {
         let is_restored = match self.prepared.clone() {
             Some(prepared) if !self.attempt.plan.rolls_back => {

@@ -7,7 +7,8 @@ use crate::fleet::rollout::advice::format_resume;
 use crate::fleet::rollout::{ListedBlocker, Obstacle};
 
 impl Guard {
-    /// Publishes the hook's status, and logs it if it has changed.
+    /// Publishes the hook's status, and logs it if it has changed. `is_asking` is true if the hook
+    /// is about to send a request to the cluster or to wait.
     pub(super) fn show(&mut self, is_asking: bool) {
         let now = match (self.machine.status(), self.find_verify_failure()) {
             (Status::UpToDate, Some(reason)) => Status::Failed(reason.clone()),
@@ -73,7 +74,6 @@ impl Guard {
             self.confirm_applied();
         }
 
-        // Log the status if it has changed, or if the hook is now waiting for a different reason.
         let has_new_wait = self.find_blocker(&now).is_some() && self.read_wait() != wait_before;
         if has_new_wait || self.shown.as_ref() != Some(&now) {
             self.print_status(&now);

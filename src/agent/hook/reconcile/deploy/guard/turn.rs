@@ -73,8 +73,9 @@ pub(super) struct TurnContext {
     /// only on a newly joined host, which applies the last good version of the keys in the
     /// meantime.
     pub(super) deferred: Option<Prepared>,
-    /// Whether this host cannot fall back to the rollout's last good version of the keys. That
-    /// version either could not be read, or contains a different definition of this hook.
+    /// Whether this host failed to fall back to the rollout's last good version of the keys, as a
+    /// new host does during a halt. That version either could not be read, or contains a different
+    /// definition of this hook. Used to explain why the host is waiting.
     pub(super) lacks_last_good: bool,
 }
 
@@ -169,8 +170,9 @@ impl Guard {
             }
         }
 
-        // Record whether the service was failing before the change. Skip this on a retry, because
-        // the first attempt may have broken the service.
+        // If some service on this host is already down, test whether it is this hook's service. The
+        // leader needs to know, so that it does not blame the change for an existing fault. Skip
+        // the test on a retry, because the first attempt may have broken the service.
         if !self.attempt.record.is_command_pending {
             self.turn.was_failing = if terms.granted.is_degraded {
                 self.attempt.probe_service().await.map(|passes| !passes)
@@ -257,8 +259,8 @@ impl Guard {
                 .is_none_or(|at| at.elapsed() > LIVENESS_PROBE_INTERVAL)
     }
 
-    /// Checks whether the hook's service is already running. If so, even the hook's first run needs
-    /// a rollout turn.
+    /// Checks whether the hook's service is already running. A hook's first run normally needs no
+    /// rollout turn, but it does need one if it could disrupt a running service.
     ///
     /// Skips the check below cluster version 5 (`has_shared_queue` is false), where a first run
     /// never needs a turn.
@@ -286,7 +288,8 @@ impl Guard {
     /// Waits until this host's status in the rollout queue changes, and returns the new status.
     /// Returns `None` if the watch fails.
     ///
-    /// Waits forever if no queue status is known, which is always the case below cluster version 5.
+    /// Never returns if the cluster has not sent a queue status, so the caller needs its own timer.
+    /// Below cluster version 5, the cluster never sends that status.
     pub(super) async fn watch_turn(&self) -> Option<QueueStatus> {
         let Some((registration, known)) =
             self.registration.as_ref().zip(self.machine.queue_status())

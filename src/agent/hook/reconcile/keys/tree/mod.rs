@@ -523,7 +523,6 @@ impl TreeNode {
         &self.key[usize::from(self.is_relative)..]
     }
 
-    /// Returns the node's text or binary value as bytes.
     pub(crate) fn bytes(&self) -> Option<&[u8]> {
         let text = self.value.as_deref().map(str::as_bytes);
         text.or(self.binary.as_deref())
@@ -533,7 +532,6 @@ impl TreeNode {
         self.bytes().is_some()
     }
 
-    /// Returns the message for a value that is not UTF-8.
     pub(crate) fn describe_binary(&self) -> String {
         format!(
             "the value of {} is not UTF-8; a template can read it only as node(KEY).base64",

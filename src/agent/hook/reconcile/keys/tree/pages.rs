@@ -104,10 +104,10 @@ impl<'t> Pages<'t> {
 }
 
 impl PageIndex {
-    /// Returns a lazily loaded tree for templates. The tree calls `fetch` the first time that a
-    /// page is needed.
+    /// Returns the key tree for the child process that renders templates. The tree loads its keys
+    /// lazily, by calling `fetch` to get each page of keys from the parent process.
     ///
-    /// It supports only the methods `watched`, `find`, `scan`, `children` and `below`.
+    /// The tree supports only the methods `watched`, `find`, `scan`, `children` and `below`.
     pub(crate) fn into_tree(
         self,
         fetch: impl Fn(usize) -> Vec<u8> + Send + Sync + 'static,

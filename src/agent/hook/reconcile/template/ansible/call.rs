@@ -9,7 +9,6 @@ use crate::agent::hook::reconcile::template::text::invalid;
 /// The implementation of a filter, a test or a method.
 pub(super) type Function = fn(&mut Call) -> Result<Value, Error>;
 
-/// A table of filters or tests: each name with its implementation.
 pub(super) type Table = &'static [(&'static str, Function)];
 
 /// The input and arguments of one call to a template filter, test or method.
@@ -74,7 +73,6 @@ impl<'a> Call<'a, '_, '_> {
         }
     }
 
-    /// Returns the input, or an error if it is not a string.
     pub(super) fn text(&self) -> Result<&'a str, Error> {
         self.input
             .as_str()
@@ -113,11 +111,11 @@ impl<'a> Call<'a, '_, '_> {
     }
 }
 
-/// Returns whether a string's "safe" flag has its usual Jinja meaning in this template: the string
-/// is HTML markup.
+/// Returns whether a string's "safe" flag has its usual Jinja meaning, that the string is HTML
+/// markup. This is the case in Ansible templates that read no keys or environment variables.
 ///
-/// Other templates use the flag to keep a key's value from injecting lines. They refuse to print a
-/// line break from a string that lacks the flag.
+/// Other templates reuse the flag to keep a key's value from injecting lines. They print a string's
+/// line breaks only if the string has the flag.
 pub(super) fn is_markup_mode(state: &State) -> bool {
     *state.auto_escape() == AutoEscape::None
 }

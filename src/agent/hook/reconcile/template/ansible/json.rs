@@ -18,7 +18,6 @@ pub(super) const EXACT: Table = &[
     ("tojson", write_for_html),
 ];
 
-/// The default `indent` and `sort_keys` of a JSON filter.
 #[derive(Clone, Copy)]
 pub(super) struct Defaults {
     indent: Option<u8>,

@@ -120,7 +120,6 @@ struct Place {
     is_key: bool,
 }
 
-/// The quoting style of a YAML string.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Quotes {
     None,

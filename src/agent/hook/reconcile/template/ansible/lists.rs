@@ -147,7 +147,8 @@ fn product(call: &mut Call) -> Result<Value, Error> {
     Ok(rows.into_iter().map(to_tuple).collect())
 }
 
-/// Implements `zip` and `zip_longest`.
+/// Implements the filters `zip`, which stops at the end of the shortest list, and `zip_longest`,
+/// which pads the shorter lists.
 fn zip(call: &mut Call) -> Result<Value, Error> {
     let [fill] = call.bind_named(["fillvalue"])?;
     let lists = list_operands(call)?;
@@ -216,7 +217,7 @@ fn list_keyed_items(call: &Call) -> Result<Vec<(Value, Value)>, Error> {
     call.items()?.into_iter().map(with_key).collect()
 }
 
-/// Implements `min` and `max`.
+/// Implements the filters `min` and `max`. An empty input gives an undefined value.
 fn find_extreme(call: &mut Call) -> Result<Value, Error> {
     let mut pairs = list_keyed_items(call)?;
     sort_pairs(&mut pairs, call.name == "max")?;
@@ -371,7 +372,8 @@ fn map(call: &mut Call) -> Result<Value, Error> {
         .collect()
 }
 
-/// Implements `select`, `reject`, `selectattr` and `rejectattr`.
+/// Implements the filters `select` and `reject`, which keep or drop the items that pass a test.
+/// `selectattr` and `rejectattr` test an attribute of each item instead.
 fn select(call: &mut Call) -> Result<Value, Error> {
     let (path, test) = match call.arguments {
         test if !call.name.ends_with("attr") => (None, test),

@@ -150,8 +150,10 @@ fn sort(call: &mut Call) -> Result<Value, Error> {
 }
 
 /// Recursively sorts mappings by key, as Jinja's `tojson` and `pprint` do. Affects only mappings
-/// that are template literals or come from parsed documents. The caller must limit the nesting
-/// depth of `value`.
+/// that are template literals or come from parsed documents, and not objects such as the entries
+/// that `ls()` returns.
+///
+/// The recursion has no limit, so the caller must check the nesting depth of `value`.
 pub(crate) fn sort_keys(value: &Value) -> Value {
     if has_written_order(value) {
         let mut pairs = list_pairs(value).unwrap_or_default();

@@ -150,7 +150,7 @@ fn partition(call: &Call) -> Result<Value, Error> {
     Ok(to_tuple(parts.map(Value::from)))
 }
 
-/// Implements `center`, `ljust`, `rjust` and `zfill`.
+/// Pads a string to a given width, as Python's methods `center`, `ljust`, `rjust` and `zfill` do.
 pub(super) fn pad(call: &mut Call) -> Result<Value, Error> {
     let [width, fill] = call.bind(["width", "fillchar"])?;
     let text = call.to_text()?;

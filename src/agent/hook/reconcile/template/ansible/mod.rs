@@ -124,8 +124,8 @@ fn add_tests(engine: &mut Environment<'static>, prefix: &str, table: Table) {
         let test = move |state: &mut State, operands: Rest<ValueOrKwargs>| {
             let operands = operands.into_values();
 
-            // Check for an undefined operand before `invoke` turns it into an empty string. A test
-            // such as `(x if false) is string` must be false.
+            // `(x if false) is string` must be false, because the operand is undefined. Check for
+            // this case first, because `invoke` replaces that undefined value with an empty string.
             let is_absent = name == "string" && operands.iter().any(Value::is_undefined);
             let result = invoke(state, name, function, operands)?;
             python::require_defined(result).map(|result| result.is_true() && !is_absent)
@@ -152,9 +152,10 @@ fn invoke(
             Ok(()) if operand.is_undefined() => *operand = Value::from(""),
             Ok(()) => {}
             Err(_) if accepts_undefined => {}
-            // In strict mode, propagate the undefined operand, so that `port | int | default(80)`
-            // works. Other modes fail here instead, because an `if` would silently treat the
-            // undefined result as false.
+            // In strict mode, return the undefined operand instead of failing, so that `port | int
+            // | default(80)` works. This is safe, because strict mode fails if an `if` tests the
+            // undefined result. Other modes would silently treat it as false, so they must fail
+            // here.
             Err(_) if state.undefined_behavior() == UndefinedBehavior::Strict => {
                 return Ok(operand.clone());
             }

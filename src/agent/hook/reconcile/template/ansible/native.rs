@@ -60,8 +60,10 @@ fn to_bool(value: &Value) -> Result<bool, Error> {
     }
 }
 
-/// Quotes a value as one shell word. A template must still add `| safe` to print a value with a
-/// line break, because quoting does not protect line breaks in crontabs and systemd units.
+/// Quotes a value as one shell word.
+///
+/// A template must still add `| safe` to print a key's value that contains a line break. In a
+/// crontab or systemd unit, a line break ends the line even inside quotes.
 fn quote(state: &mut State, value: &Value) -> Result<Value, Error> {
     let text = as_text(state, value)?.to_string();
     let quoted = quote_for_shell(&text);

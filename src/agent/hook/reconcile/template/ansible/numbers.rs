@@ -1,4 +1,4 @@
-//! Filters for numbers and booleans.
+//! Implements Ansible's and Jinja's template filters for numbers and booleans.
 
 use minijinja::Error;
 use minijinja::value::Value;
@@ -97,7 +97,6 @@ fn from_integer(number: i128) -> Value {
     i64::try_from(number).map_or(number.into(), Value::from)
 }
 
-/// Returns the integer part of a number.
 pub(super) fn truncate(number: f64) -> Result<Value, Error> {
     let digits = format!("{:.0}", number.trunc());
     digits
@@ -162,7 +161,7 @@ pub(super) fn remainder(left: &Value, right: &Value) -> Result<Value, Error> {
     }))
 }
 
-/// Adds two numbers or two lists.
+/// Adds two numbers, or concatenates two lists.
 pub(super) fn add(left: &Value, right: &Value) -> Result<Value, Error> {
     if python::is_list(left) && python::is_list(right) {
         return Ok(left.try_iter()?.chain(right.try_iter()?).collect());

@@ -44,9 +44,10 @@ const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
 
 /// Registers the internal filters that [`translate`] inserts into templates.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    // Make the `OPERAND` filter, which is inserted after each operand of `~`, a no-op. It normally
-    // converts booleans to strings, which would break `a * b ~ c` by converting `b` before the
-    // multiplication. `__text` converts the operands instead.
+    // The `OPERAND` filter is inserted after each operand of `~`, and normally converts booleans to
+    // strings. In `a * b ~ c`, it binds to `b` alone, and would convert `b` before the
+    // multiplication. Make it a no-op for Ansible's syntax, where `__text` converts the operands
+    // instead.
     engine.add_filter(OPERAND, |value: Value| value);
     engine.add_filter("__text", to_operand);
     engine.add_filter("__received", receive_argument);
@@ -217,12 +218,12 @@ fn require_iterable(value: Value) -> Result<Value, Error> {
     Ok(value)
 }
 
-/// Checks the operands of `+`, and returns them in reverse order for MiniJinja's `UnpackList`
-/// instruction.
+/// Checks that `+` gives the same result as in Ansible. If only one operand is marked as safe,
+/// Ansible HTML-escapes the other operand, but MiniJinja does not. Fails if that escaping would
+/// alter the operand.
 ///
-/// If only one operand is marked as safe, Python's Jinja HTML-escapes the other operand, but
-/// MiniJinja does not. Fails if escaping would alter that operand, because the result would differ
-/// from Ansible's.
+/// Returns the operands in reverse order, because the `UnpackList` instruction that puts them back
+/// on the stack reverses them again.
 fn prepare_summands(state: &State, left: Value, right: Value) -> Result<Value, Error> {
     let has_markup = is_markup_mode(state) && (left.is_safe() || right.is_safe());
     let prepare = |summand: Value| match summand.as_str() {
@@ -256,8 +257,9 @@ fn remainder(left: &Value, right: Value) -> Result<Value, Error> {
 }
 
 fn prepare_comparison(left: Value, right: Value) -> Result<Value, Error> {
-    // Compare by Python's rules, because MiniJinja orders booleans differently. Then replace the
-    // operands, so that `left < right` is evaluated as `order < 0`, where `order` is -1, 0 or 1.
+    // Compare by Python's rules, because MiniJinja orders booleans differently. The result,
+    // `order`, is -1, 0 or 1. MiniJinja still runs the original operator afterwards, so return new
+    // operands that turn `left < right` into `order < 0`.
     let order = python::compare(&left, &right)?;
     Ok(to_tuple([Value::from(0), Value::from(order as i8)]))
 }

@@ -112,9 +112,12 @@ pub(super) fn begin_capture(state: &mut State) {
         .push(Printed::Nothing);
 }
 
-/// Ends the capture of a block's output, and returns the block's result. The result is null if
-/// nothing was printed, and the value itself if exactly one non-string value was printed. In all
-/// other cases it is `text`.
+/// Ends the capture of a block's output, and returns the block's result as Ansible would:
+///
+/// - Null, if the block printed nothing.
+/// - The printed value with its original type, if the block printed only one value, and that value
+///   is not a string.
+/// - `text`, the block's output as a string, in all other cases.
 pub(super) fn end_capture(state: &mut State, text: Value) -> Value {
     match state
         .get_or_insert_extension_with(Outputs::default)

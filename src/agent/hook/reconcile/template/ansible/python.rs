@@ -129,7 +129,6 @@ pub(super) fn iterate(value: &Value) -> Result<impl Iterator<Item = Value> + use
     value.try_iter()
 }
 
-/// Collects the items that `iterate` yields. Fails if any item is undefined.
 pub(super) fn list_items(value: &Value) -> Result<Vec<Value>, Error> {
     iterate(value)?.map(require_defined).collect()
 }

@@ -22,7 +22,9 @@ enum Block {
 pub(super) struct Scopes(Vec<Block>);
 
 impl Scopes {
-    /// Tracks the block nesting for the next statement, given as tokens, and returns the tags to insert around it.
+    /// Returns the tags to insert around a statement so that MiniJinja scopes its variables as
+    /// Jinja does. `words` holds the statement's tokens. Call this for each statement in order,
+    /// because it tracks which blocks are open.
     ///
     /// # Errors
     ///

@@ -103,9 +103,9 @@ fn comment(call: &mut Call) -> Result<Value, Error> {
         lines.push(end.text_or(style_end)?);
     }
 
-    // Mark the multi-line result as safe to print, unless the input or an argument contains a line
-    // break and is not itself marked as safe. An injected line break could end the generated
-    // comment early.
+    // To prevent line injection, a template may print a multi-line string only if it is marked as
+    // safe. Mark the result, unless the input or an argument has a line break and is itself
+    // unmarked. That line break could end the generated comment early.
     let text = lines.join(newline);
     let mut operands = arguments
         .iter()

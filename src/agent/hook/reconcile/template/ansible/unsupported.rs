@@ -16,8 +16,8 @@ const SPECIAL_VARIABLES: &[&str] = &[
 /// The prefixes that mark an `ansible_*` variable as a user setting rather than a gathered fact,
 /// such as `become` in `ansible_become_user`.
 ///
-/// A hook's `vars` need not define these variables, because they are usually undefined or empty in
-/// Ansible too.
+/// A template fails if it uses a fact that the hook's `vars` do not define. Settings are exempt
+/// from that rule, because they are usually undefined or empty in Ansible too.
 #[rustfmt::skip]
 const SETTINGS: &[&str] = &["become", "local", "managed", "port", "python_interpreter", "ssh_port", "ssh_user"];
 

@@ -247,9 +247,11 @@ impl<'s> Names<'s> {
         self.copies.extend(target.map(str::to_owned).zip(source));
     }
 
-    /// Follows assignments backwards from the variable `name`, and returns the free variables that
-    /// its value may come from. A variable is free if the template never assigns to it, so the
-    /// result can include `name` itself.
+    /// Returns the free variables from which the variable `name` may get its value. A variable is
+    /// free if the template never assigns to it.
+    ///
+    /// For example, after `{% set a = b %}`, the result for `a` is `b`. If `name` is itself free,
+    /// the result includes `name`.
     pub(super) fn list_free_sources(&self, name: &'s str) -> Vec<&'s str> {
         let mut sources = BTreeSet::from([name]);
         let mut pending = vec![name];

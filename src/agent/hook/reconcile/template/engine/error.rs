@@ -10,7 +10,6 @@ use super::findings::Explained;
 use crate::util::user_file::excerpt;
 use crate::yaml::report::escape_controls;
 
-/// A failure to render a template, with its location and cause.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{description}")]
 pub(crate) struct RenderError {

@@ -1,7 +1,8 @@
-//! Collects the type mistakes that are found during a rendering, and defines their messages.
+//! Collects the type mistakes that a template makes while it is rendered, such as comparing a
+//! string with a number. Also defines their messages.
 //!
-//! The findings are thread-local, because MiniJinja passes no context when it reads the items of a
-//! value.
+//! The findings are thread-local, because some are recorded while MiniJinja reads an item of a list
+//! or mapping. That callback gets no rendering context in which to store them.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -93,7 +94,6 @@ pub(super) fn explained(message: String) -> Error {
     Error::new(ErrorKind::InvalidOperation, message.clone()).with_source(Explained(message))
 }
 
-/// The warnings and statistics collected during one rendering.
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,

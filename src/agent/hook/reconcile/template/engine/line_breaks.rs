@@ -15,12 +15,13 @@ use super::super::text::{find_control, is_printable};
 use super::order::list_pairs;
 use super::rules::{is_list, list_items};
 
-/// Maximum depth to which values are searched for line breaks.
+/// Maximum nesting depth to which values are searched for line breaks. A value that is nested more
+/// deeply fails the check.
 const DEPTH_MAX: usize = 150;
 
-/// The filters and methods that cannot decode data into a line break, as `b64decode` can. They only
-/// copy line breaks from their operands, or add them as formatting. Their result is therefore safe
-/// from line injection if their operands are.
+/// The filters and methods whose result is safe from line injection if their operands are. They
+/// only copy line breaks from their operands, or add them as formatting. `b64decode`, for example,
+/// is not listed, because it can turn a single line into several.
 ///
 /// The empty name stands for all operators.
 #[rustfmt::skip]
@@ -49,8 +50,8 @@ pub(super) fn allow(value: &Value) -> Value {
     }
 }
 
-/// Marks `result` as safe to print if all `operands` are safe, and the operation only copies or
-/// formats text.
+/// Marks `result` as safe, which lets a template print it even if it contains line breaks. Does so
+/// only if all `operands` may be printed, and the operation merely copies or formats text.
 ///
 /// `name` is the filter or method that produced `result`, or empty for an operator.
 pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
@@ -85,8 +86,9 @@ fn has_only_groups(replacement: &str) -> bool {
 
 /// Returns the operands of the `replace` filter as plain strings, without their `| safe` marks.
 ///
-/// If the pattern stayed marked as safe, `replace` would reject multi-line input. Templates could
-/// then not use the filter to remove line breaks.
+/// If any operand is marked as safe, MiniJinja's `replace` first escapes its input. Here, escaping
+/// rejects an unmarked string with line breaks. With the marks left on, a template could therefore
+/// not use `replace` to remove line breaks from a key's value.
 pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     let remove = |operand: &Value| {
         operand

@@ -51,8 +51,8 @@ pub(crate) use vars::{Vars, check_vars};
 /// The thresholds at which a template counts as large: it reads this many keys, or outputs this
 /// many bytes.
 ///
-/// Checking whether the order of a mapping affects the output requires rendering the template
-/// twice. For a large template, the result of that check is therefore cached.
+/// A template can get a warning if sorting a mapping changes its output. Detecting that takes a
+/// second rendering without sorting, so the result is cached for large templates.
 const LARGE_KEYS_MIN: usize = 500;
 const LARGE_BYTES_MIN: usize = 32 << 10;
 
@@ -175,8 +175,9 @@ pub(crate) fn check(name: &str, text: &str, options: Options) -> Result<Vec<Stri
     let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
     let engine = environment::build(&no_keys, &Variables::default(), options);
 
-    // Downgrade an unknown filter, test or function to a warning if it is inside a conditional
-    // branch. Existing templates and Ansible roles work as long as that branch never runs.
+    // An unknown filter, test or function is normally an error. Inside a conditional branch, make
+    // it a warning, because the template works as long as that branch never runs. With `strict`,
+    // allow this only for Ansible's syntax.
     let allows_unreached = !options.is_strict || options.is_ansible;
     for code in program.list_code() {
         for unknown in unknown::find(&engine, code, &program.names) {

@@ -9,14 +9,14 @@ use minijinja::value::{Enumerator, Object, Value, ValueKind};
 
 use super::findings::{self, MappingSource};
 
-/// A cache that records whether the order of keys in mappings affects a template's output. Finding
-/// that out takes a second rendering, which is slow for a large template. The cache key comes from
-/// [`fingerprint`].
+/// A cache of whether sorting mappings by key changes a template's output, in which case the hook
+/// prints a warning. Finding that out takes a second rendering without sorting, which is slow for a
+/// large template. The cache key comes from [`fingerprint`].
 pub(crate) type OrderVerdicts = BTreeMap<u64, bool>;
 
-/// A mapping that is sorted by key. If sorting has changed the original order, the mapping records
-/// whether the template iterates over it. The hook uses that to warn that sorting affects the
-/// output.
+/// A mapping that is sorted by key, as in release 0.3.0. If a template iterates over a mapping that
+/// sorting has reordered, the mapping records that fact. The hook then checks whether the order
+/// affects the output, and warns if it does.
 #[derive(Debug)]
 struct Sorted {
     pairs: Vec<(Value, Value)>,
@@ -101,9 +101,11 @@ pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Returns the cache key for [`OrderVerdicts`]: a hash of the template and of `reordered_names`.
-/// That set identifies the field names of the reordered mappings that the template iterated over.
-/// Field values are not hashed.
+/// Returns the cache key for [`OrderVerdicts`]: a hash of `template` and `reordered_names`.
+///
+/// `reordered_names` has one hash for each mapping that sorting reordered and the template iterated
+/// over. Those hashes cover only field names, so the cached result is reused when just the values
+/// change.
 pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u64 {
     let mut hasher = DefaultHasher::new();
     template.hash(&mut hasher);

@@ -41,9 +41,9 @@ impl Mode {
 
     /// Adapts a literal value in a template to this mode:
     ///
-    /// - With `marks_line_breaks`, exempts the literal from the check that keeps key values from
-    ///   injecting line breaks.
-    /// - With only `sorts_mappings`, sorts a mapping by key.
+    /// - If `marks_line_breaks` is set, printing an unmarked line break is an error, so that keys
+    ///   cannot inject lines. A literal is part of the template, so it is marked as safe.
+    /// - If only `sorts_mappings` is set, a literal mapping is sorted by key.
     pub(super) fn prepare_literal(self, value: &Value, line: usize) -> Value {
         if self.marks_line_breaks {
             line_breaks::allow(value)
@@ -306,9 +306,9 @@ impl Probe<Action> {
     /// Propagates two kinds of metadata from `operands` to `result`, the output of the operation
     /// `name`:
     ///
-    /// - The key that the value came from.
-    /// - The "safe" mark, which allows printing line breaks, if [`line_breaks::inherit`] permits
-    ///   it.
+    /// - The key that the value came from, for type checks and error messages.
+    /// - The "safe" mark, if [`line_breaks::inherit`] permits it. Printing a line break without
+    ///   this mark is an error, so that a key cannot inject lines into the file.
     fn derive(&self, name: &str, operands: &[Value], mut result: Value) -> Value {
         if self.mode.is_plain_ansible() {
             return result;

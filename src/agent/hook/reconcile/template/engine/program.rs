@@ -85,8 +85,10 @@ impl<'s> Program<'s> {
     }
 
     /// Renders the template once. Returns the output, and the findings (such as warnings) that were
-    /// collected during the rendering. Afterwards, clears the thread-local state of the `trace` and
-    /// `findings` modules.
+    /// collected during the rendering.
+    ///
+    /// The findings and the record of which keys were read are kept in thread-local state. This
+    /// function resets both, so that they do not carry over to the next rendering.
     pub(super) fn run(
         &self,
         engine: &Environment<'s>,
@@ -103,8 +105,9 @@ impl<'s> Program<'s> {
             self.warn_of_unreached_conditions(input.tree);
         }
 
-        // If the template used an unsupported value from `vars`, report that value as the error.
-        // Any later error is only a consequence.
+        // Reading an unsupported value from `vars`, such as one encrypted by Ansible Vault, records
+        // a message and yields an undefined value. Report that message as the error, because any
+        // later error is only a consequence.
         let mut findings = findings::take();
         if let Some(message) = findings.unusable.take() {
             let line = result.err().and_then(|error| error.line);

@@ -92,9 +92,9 @@ impl<'s> Rewriter<'_, 's> {
         rewritten
     }
 
-    /// Detects a mistaken call of `ls` or `tree` at instruction `pc`, and returns the value of the
-    /// listed key. The call is mistaken if the key holds a serialized list or mapping instead of
-    /// being a directory.
+    /// Detects whether instruction `pc` calls `ls` or `tree` on a key that is not a directory, but
+    /// holds a serialized list or mapping. If so, returns the key's value, so that the caller can
+    /// report the mistake.
     ///
     /// Checks only literal key arguments, because a template that walks the tree recursively may
     /// legitimately pass any leaf key.
@@ -113,9 +113,9 @@ impl<'s> Rewriter<'_, 's> {
 
     /// Builds the runtime check for the template condition at instruction `pc`.
     ///
-    /// Sets `required` to the variable to report if the tested value is undefined. Leaves
-    /// `required` unset where an undefined value is acceptable, such as for a missing key, an
-    /// optional JSON field or an omitted argument.
+    /// If the tested value must be defined, sets `required` to the variable name to report when it
+    /// is not. Leaves `required` unset where an undefined value is acceptable, such as for a
+    /// missing key, an optional JSON field or an omitted argument.
     fn describe_condition(&self, code: Code<'_, 's>, pc: u32, test: TruthTest) -> Condition {
         let mut condition = Condition {
             test,
@@ -209,7 +209,7 @@ impl<'s> Patch<'s> {
         }
     }
 
-    /// Emits the type check of an instruction's operands, if it needs one.
+    /// Emits a check of the operands' types, if `instruction` needs such a check.
     fn check_before(&mut self, code: Code<'_, 's>, pc: u32, instruction: &Instruction<'s>) {
         use Instruction as I;
 
@@ -240,8 +240,9 @@ impl<'s> Patch<'s> {
                 self.check_operands(kind, literal);
             }
             I::GetItem => self.check_operands(Operator::Subscript, literal),
-            // Emit no runtime check for these fields, which belong to the entries that the template
-            // function `ls()` returns. Checking them would slow down loops over many keys.
+            // A field access normally gets a runtime check that its operand is not an unparsed
+            // string from a key. Skip the check for these names, which are the fields of the
+            // entries that `ls()` returns. Checking them would slow down loops over many keys.
             I::GetAttr("key" | "name" | "value" | "dir") if code.variable(previous).is_some() => {}
             I::GetAttr(_) => self.check_top(Check::Field),
             I::PushLoop(_) | I::FastRecurse => self.check_top(Check::Iteration),

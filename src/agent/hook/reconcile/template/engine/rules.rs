@@ -232,8 +232,9 @@ impl Rules {
             return self.check_parsed(container);
         }
 
-        // Report no mistake if any sampled element of the list has the same type as `item`. A list
-        // such as `[true, 'true']` mixes types on purpose.
+        // Searching a list for a value of a different type is probably a mistake. Accept the search
+        // if any of the first `SAMPLE_ITEMS` elements has the type of `item`, because a list such
+        // as `[true, 'true']` mixes types on purpose.
         let sample = || order::ignore_listing(|| list_items(container)).take(SAMPLE_ITEMS);
         if sample().any(|candidate| candidate.kind() == item.kind()) {
             return Ok(());
@@ -379,8 +380,10 @@ impl Rules {
     }
 }
 
-/// Fails if `value` is a string, with a hint to convert it to a number. The error applies even
-/// without `strict`, so call this only before an operation that would reject a string anyway.
+/// Fails if `value` is a string, with a hint to convert it to a number.
+///
+/// This check fails even if the hook does not set `strict`. To avoid breaking a working template,
+/// call it only before an operation that would reject a string anyway.
 pub(super) fn require_number(value: &Value) -> Checked {
     if value.as_str().is_some() {
         return Err(Mistake::Arithmetic.to_error(value));
@@ -397,7 +400,6 @@ fn pair_texts<'v>(
     pairs.filter(|(text, _)| text.as_str().is_some())
 }
 
-/// Returns the first pair of differing items, if both values are lists.
 fn find_first_difference(left: &Value, right: &Value) -> Option<(Value, Value)> {
     if !is_list(left) || !is_list(right) {
         return None;
@@ -407,9 +409,11 @@ fn find_first_difference(left: &Value, right: &Value) -> Option<(Value, Value)> 
     order::ignore_listing(|| pairs.find(|(left, right)| left != right))
 }
 
-/// Returns whether a string operand of `+` suggests that the author means concatenation, not
-/// addition. It does if the string starts or ends with a non-digit, as in `major + '.'` or `major +
-/// '-1'`. Always false for a string that comes from a key.
+/// Returns whether a string operand of `+` starts or ends with a non-digit, as in `major + '.'` or
+/// `major + '-1'`. The template's author then probably means concatenation, so the `+` is not
+/// reported as a mistaken attempt to add numbers.
+///
+/// Always returns false for a string that comes from a key instead of the template.
 fn has_separator(value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();
     let is_separator = |letter: char| !letter.is_ascii_digit();

@@ -1,4 +1,4 @@
-//! Finds unknown filters, tests and functions without rendering.
+//! Finds the unknown filters, tests and functions in a template, without rendering the template.
 
 use minijinja::Environment;
 use minijinja::machinery::Instruction;
@@ -25,7 +25,6 @@ enum Kind {
     Function,
 }
 
-/// Returns the uses of unknown filters, tests and functions in `code`.
 pub(super) fn find(
     engine: &Environment<'_>,
     code: Code<'_, '_>,

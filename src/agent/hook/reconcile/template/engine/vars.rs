@@ -122,7 +122,6 @@ impl Vars {
     }
 }
 
-/// Checks that a key's value is a valid `vars` document.
 pub(crate) fn check_vars(key: &str, document: &[u8]) -> Result<(), RenderError> {
     Vars::default().add_document(key, document)
 }

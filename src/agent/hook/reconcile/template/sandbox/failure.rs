@@ -11,7 +11,6 @@ pub(super) const CPU_TIME_MAX: Duration = Duration::from_secs(4);
 /// The limit on a child process's heap and stack together, in bytes.
 pub(super) const MEMORY_BYTES_MAX: u64 = 512 << 20;
 
-/// The reason why the sandboxed child process failed to render or check templates.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SandboxError {
     /// The template engine rejected a template or a `vars` document.

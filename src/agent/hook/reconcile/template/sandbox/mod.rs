@@ -131,8 +131,8 @@ async fn run_in_slot(
 
         drop(slot);
 
-        // Send the result before dropping the pool, because the drop can block until the child
-        // process exits. Ignore a send error, because the caller may be gone.
+        // Send the result before dropping `pool`. Dropping the last reference to the pool can block
+        // until its child process exits. Ignore a send error, because the caller may be gone.
         let _ = sender.send(result);
         drop(pool);
     });

@@ -26,12 +26,10 @@ pub(super) enum Reply {
     Failed(RenderError),
 }
 
-/// Serializes a message as JSON, and writes it as one frame.
 pub(super) fn send(stream: impl Write, message: &impl Serialize) -> io::Result<()> {
     write_frame(stream, &serde_json::to_vec(message)?)
 }
 
-/// Reads one frame, and parses it as JSON.
 pub(super) fn receive<T: DeserializeOwned>(stream: impl Read) -> io::Result<T> {
     Ok(serde_json::from_slice(&read_frame(stream)?)?)
 }

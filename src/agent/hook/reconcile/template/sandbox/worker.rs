@@ -52,7 +52,7 @@ pub(super) struct Worker {
 struct Supervised<'w> {
     worker: &'w Worker,
     may_continue: &'w mut dyn FnMut(Duration) -> bool,
-    /// The name of the current template.
+    /// The name of the template that the child is working on.
     name: &'w str,
     began: Instant,
     /// The CPU time that the child had used before the current template.

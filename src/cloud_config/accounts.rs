@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 pub struct Account {
     /// The numeric user ID, from the entry's third field.
     pub uid: u32,
-    /// The id of the primary group.
+    /// The numeric ID of the user's primary group.
     pub gid: u32,
     /// The home directory, below which the user's SSH keys are installed.
     pub home: String,

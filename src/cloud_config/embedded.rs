@@ -27,12 +27,13 @@ const KEYS: &[&str] = &[
 pub(super) struct Embedded {
     /// The decoded content, exactly as cloud-init writes it to disk.
     pub(super) content: Vec<u8>,
-    /// Whether the user-data has a top-level `coreos` section too.
+    /// Whether the outer user-data also has a `coreos` section of its own.
     pub(super) has_rival: bool,
 }
 
-/// Looks for a second cloud-config embedded in the user-data's `write_files`, and copies its
-/// `coreos` section to the top level of `outer`.
+/// Copies the `coreos` section of an embedded cloud-config to the top level of `outer`, so that it
+/// is parsed like any other section. Users embed that document in `write_files`, because
+/// cloud-init's schema does not allow `coreos` at the top level.
 ///
 /// `text` is the original user-data. `outer` is its YAML tree, in which variables such as
 /// `$private_ipv4` are already substituted.
@@ -240,7 +241,8 @@ fn align(block: &str, outer: &str, start: usize) -> Option<String> {
         return None;
     }
 
-    // Do not indent a block with YAML document markers, because they are valid only in the first column.
+    // Do not indent a block that contains `---` or `...` lines. These YAML document markers are
+    // valid only in the first column.
     if block.contains("\n---") || block.contains("\n...") {
         indent = "";
     }
@@ -260,8 +262,11 @@ fn move_to(node: &mut Node, position: Position) {
     }
 }
 
-/// Returns the `coreos` section of an embedded cloud-config, and warns that every other section is
-/// ignored. Also returns any section with an unrecognized name, so that validation can report it.
+/// Selects the sections of an embedded cloud-config to process further. Only `coreos` is applied,
+/// so every other section gets a warning.
+///
+/// Returns `coreos`, and also any section with an unrecognized name, so that validation can report
+/// that name.
 fn select_sections(inner: &Node, report: &mut Report) -> Vec<(Node, Node)> {
     let mut pairs = inner.pairs().to_vec();
     pairs.retain(|(key, _)| {

@@ -37,7 +37,8 @@ pub(super) const ANNOUNCE_DIRECTORY: &str = "/etc/etcd/announce.d/";
 /// The directory from which systemd passes credentials to services.
 pub(super) const CREDENTIAL_STORE: &str = "/etc/credstore/";
 
-/// The other directories to which an operator may have moved a credential.
+/// The directories besides `CREDENTIAL_STORE` that are searched for a credential, in case an
+/// operator has moved it.
 pub(super) const OTHER_CREDENTIAL_STORES: [&str; 2] =
     ["/etc/credstore.encrypted/", "/run/credstore/"];
 

@@ -118,7 +118,8 @@ pub(super) fn prepare_with(
     if let Some(text) = &context.environment {
         let files = &merged.document.write_files;
         let mut paths = files.iter().filter_map(|file| file.path.as_ref());
-        // Skip the addresses if the document writes /etc/environment itself, because the document takes precedence.
+        // Do not export the host's addresses to `/etc/environment` if `write_files` lists that
+        // file, because the document takes precedence.
         if !paths.any(|path| path.value == ENVIRONMENT) {
             write_environment(text, &context.addresses, &mut plan);
         }

@@ -91,8 +91,9 @@ pub(super) fn substitute_label(value: &str, hostname: Option<&str>) -> String {
     substitute_name(value, HOST_LABEL, hostname.map(to_label).as_deref())
 }
 
-/// Converts a host name to one lower-case DNS label. If the name has to be shortened, a hash of the full name is appended,
-/// so that different hosts still get different labels.
+/// Converts a host name to one lower-case DNS label. If the whole name is not usable as a label, as
+/// with `web1.example.com`, takes its first part and appends a hash of the full name. The hash
+/// keeps the labels of different hosts distinct.
 fn to_label(hostname: &str) -> String {
     const BYTES_MAX: usize = 63;
     let name = hostname.to_ascii_lowercase();
@@ -134,8 +135,10 @@ fn is_name_character(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// Returns the first `$NAME` in `value` that is not a known variable. Call this after substitution.
-/// Known variables are skipped, because any that remain were escaped on purpose.
+/// Returns the first `$NAME` in `value` that is not a known variable, and so may be a typo.
+///
+/// Call this after substitution. If a known variable such as `$hostname` is still present then, it
+/// was escaped on purpose and is not a mistake.
 pub(super) fn find_misspelled(value: &str) -> Option<&str> {
     value.match_indices('$').find_map(|(at, _)| {
         let name = value[at + 1..].split(|c| !is_name_character(c)).next()?;

@@ -22,7 +22,6 @@ const TEXT_BYTES_MAX: u64 = 1 << 20;
 /// A UID and a GID. `None` leaves that ID unchanged.
 pub(super) type Ids = (Option<u32>, Option<u32>);
 
-/// The desired state of a file on disk.
 pub(super) struct FileSpec<'c> {
     pub(super) content: &'c [u8],
     pub(super) mode: u32,
@@ -228,7 +227,7 @@ pub(super) fn read_siblings(
     Ok(texts)
 }
 
-/// Returns whether a unit file is a link to `/dev/null`.
+/// Returns whether a unit file is a link to `/dev/null`, which is how systemd masks a unit.
 pub(super) fn is_mask(target: &Path) -> bool {
     fs::read_link(target).is_ok_and(|target| target == Path::new("/dev/null"))
 }

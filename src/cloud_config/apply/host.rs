@@ -36,7 +36,6 @@ pub struct Host<'o> {
     out: &'o mut dyn Write,
     /// Errors that do not stop the run.
     pub(super) errors: Vec<Error>,
-    /// Whether this run has made any change so far.
     pub(super) has_changed: bool,
     /// The lock that excludes other runs, held until this value is dropped.
     lock: Option<lock::RunLock>,

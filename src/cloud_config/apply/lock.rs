@@ -17,7 +17,7 @@ const DIRECTORY: &str = "run/etcd-cloudinit";
 /// The lock file used with `--root`. It exists only during a run, so that it does not end up in an image.
 const TEMPORARY_FILE: &str = ".etcd-cloudinit.lock";
 
-/// An exclusive file lock, released on drop.
+/// The file lock that prevents concurrent runs of `etcd-cloudinit`. It is released on drop.
 pub(super) struct RunLock {
     _file: File,
     /// The lock file to remove on drop, if it is temporary.
@@ -47,8 +47,9 @@ pub(super) fn take(root: &Path, is_host: bool) -> io::Result<RunLock> {
         open(&directory.join("lock"))?
     } else {
         match take_temporary(root.join(TEMPORARY_FILE)) {
-            // Lock the `root` directory itself if it is not writable. Do not fail, because the run
-            // may only need to write to subdirectories.
+            // The lock file cannot be created, because `root` is not writable. Lock the `root`
+            // directory itself instead of failing, because the run may need to write only to
+            // subdirectories.
             Err(error)
                 if matches!(
                     error.kind(),

@@ -239,8 +239,11 @@ impl Host<'_> {
         Ok(directory_owned && owned && account.is_some())
     }
 
-    /// Reports an owner that could not be set, without stopping the run. With `--root` this is only a warning, because
-    /// the image's accounts may differ and root privileges may be missing.
+    /// Warns that the owner of `path` could not be set, and records an error without stopping the
+    /// run.
+    ///
+    /// No error is recorded when writing to an image with `--root`. The image's accounts may differ
+    /// from the host's, and root privileges may be missing.
     fn report_owner(&mut self, path: &str, owner: &str) {
         let error = Error::Owner {
             path: String::from(path),

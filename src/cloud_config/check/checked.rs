@@ -16,7 +16,7 @@ pub struct Checked {
     pub hosts: Option<String>,
     /// The validated items of `users`, including users that already exist on the host.
     pub users: Vec<User>,
-    /// The users who get SSH keys.
+    /// The SSH keys to add to `authorized_keys`, grouped by user.
     pub key_holders: Vec<KeyHolder>,
     /// The validated items of `write_files`. If several items have the same path, only the last is
     /// kept.

@@ -18,7 +18,7 @@ const NAME_BYTES_MAX: usize = 255;
 /// Maximum length of a path, in bytes. It is below `PATH_MAX` to leave room for the name of the temporary file.
 const PATH_BYTES_MAX: usize = 4000;
 
-/// A validated item of `write_files`.
+/// A file that the cloud-config's `write_files` section asks for, after validation and decoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct File {
     /// The absolute path, without `.` and `..` components.

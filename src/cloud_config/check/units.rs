@@ -22,7 +22,8 @@ pub struct Unit {
     pub enable: bool,
     /// Whether to write, mask and enable the unit below `/run`, so that the changes last only until the next boot.
     pub runtime: bool,
-    /// The systemctl command to run for the unit.
+    /// The systemctl command from the item's `command` setting, or `None` if that setting is
+    /// missing or empty.
     pub verb: Option<Verb>,
 }
 
@@ -44,7 +45,8 @@ impl Unit {
         format!("/{top}/systemd/{directory}/{}", self.name)
     }
 
-    /// Returns the path of this unit's drop-in `name`.
+    /// Returns the path of the drop-in file `name`, such as
+    /// `/etc/systemd/system/etcd.service.d/<name>`.
     pub fn drop_in_path(&self, name: &str) -> String {
         format!("{}.d/{name}", self.path())
     }

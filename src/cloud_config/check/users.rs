@@ -1,11 +1,11 @@
-//! Validates `users` and `ssh_authorized_keys`.
+//! Validates the `users` and `ssh_authorized_keys` sections of a cloud-config.
 
 use super::text::is_line;
 use crate::cloud_config::accounts::Accounts;
 use crate::cloud_config::document::{self, Document, Located};
 use crate::cloud_config::report::{Position, Report, quoted};
 
-/// A user to create or change.
+/// A validated item of the document's `users` list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     /// The login name: at most 32 letters, digits, `-`, `_`, `.` and `$`.
@@ -19,14 +19,14 @@ pub struct User {
     pub details: document::User,
 }
 
-/// A user who gets SSH keys.
+/// A user, and the public SSH keys to add to that user's `authorized_keys` file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyHolder {
     /// The login name, such as `core`.
     pub user: String,
     /// The home directory, below which `.ssh/authorized_keys` is written.
     pub home: String,
-    /// The SSH keys, one line each.
+    /// The public SSH keys, each as one line of `authorized_keys`.
     pub keys: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Parses the items of `coreos.announce`.
+//! Parses the `coreos.announce` section of a cloud-config, which lists the services to announce.
 
 use crate::agent::announce::settings::{self, CHECKS, DELAYS, Kind, SECONDS, SETTINGS};
 use crate::agent::hook::Api;

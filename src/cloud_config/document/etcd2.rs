@@ -260,8 +260,9 @@ fn to_listen_address(url: &str, has_certificate: bool) -> String {
 
 /// Validates `initial-cluster-state`, whose value `existing` forbids creating a new cluster.
 ///
-/// Passes `existing` to the daemon only if discovery is used. Without discovery, the `ETCD_PEERS`
-/// list derived from `initial-cluster` already prevents a new cluster.
+/// Passes `existing` to the daemon only if discovery is used. Without discovery, this host is left
+/// out of `ETCD_PEERS` instead. A host that is missing from its own peer list never creates a
+/// cluster.
 fn set_state(values: &Values, variables: &mut Variables, report: &mut Report) {
     match values.get("initial_cluster_state") {
         Some((state, position)) if state == "existing" => {
@@ -305,8 +306,8 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
         }
     };
 
-    // If a member has several peer URLs, pick the one that the member advertises. To do so, make
-    // the same choice as `set_addresses`.
+    // `initial-cluster` may list several peer URLs for a member, but the member advertises only
+    // one. Pick it with `choose`, as `set_addresses` does for the member's own configuration.
     let members = members.map(|(name, urls)| (name.to_owned(), choose(&urls.join(","), PEER_PORT)));
     let members: InitialCluster<String> = members.collect();
     if is_proxy(values) {

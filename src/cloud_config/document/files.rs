@@ -3,14 +3,15 @@
 use crate::cloud_config::node::{Located, Node};
 use crate::cloud_config::report::{Position, Report};
 
-/// An item of `write_files`.
+/// An item of the cloud-config's `write_files` list, before it is validated and its content is
+/// decoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FileEntry {
     /// The position of the item's first line in the document.
     pub position: Position,
     /// The destination path, not yet validated or normalized.
     pub path: Option<Located<String>>,
-    /// The content, still encoded; `None` for an empty file.
+    /// The file's content, not yet decoded according to `encoding`. `None` for an empty file.
     pub content: Option<Located<Vec<u8>>>,
     /// The encoding of the content, such as `base64` or `gzip`.
     pub encoding: Option<Located<String>>,

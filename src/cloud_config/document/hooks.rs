@@ -23,7 +23,7 @@ pub struct Hook {
     pub settings: Vec<(&'static str, Setting)>,
 }
 
-/// The value of one key of a hook file.
+/// The value of one setting in a hook's YAML file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Setting {
     /// The value of a flag, as in `recursive: true`.
@@ -36,7 +36,7 @@ pub enum Setting {
     List(Vec<String>),
     /// The names and values of environment variables.
     Map(Vec<(String, String)>),
-    /// A nested mapping of settings.
+    /// A nested mapping of settings, as in `wait: {min: 1, max: 10}`.
     Group(Vec<(&'static str, Setting)>),
     /// A list of nested mappings, such as the templates of a hook.
     Groups(Vec<Setting>),

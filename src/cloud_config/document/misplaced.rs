@@ -115,8 +115,9 @@ impl Search<'_> {
         match section.name.as_str() {
             // Skip `etcd-roles`: its keys are arbitrary role names, and its own parser already rejects unknown settings.
             "etcd_roles" => {}
-            // Check `coreos.etcd2` for security settings, which would be ignored if the document
-            // also has `coreos.etcd`. Leave the certificate options to `refuse_ignored_tls`.
+            // `coreos.etcd2` is ignored if the document also has `coreos.etcd`, so check it for
+            // security settings that would be lost. Skip the certificate options, because
+            // `refuse_ignored_tls` reports those.
             "etcd2" if section.value.is_map() => {
                 for entry in section.value.quiet_entries() {
                     if matches!(entry.name.as_str(), "tls" | "secret" | "join_token") {

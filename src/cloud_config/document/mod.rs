@@ -41,7 +41,8 @@ pub struct Document {
     pub manage_etc_hosts: Option<Located<String>>,
     /// The top-level SSH keys, for the user selected by `--ssh-user`.
     pub ssh_authorized_keys: Vec<Located<String>>,
-    /// The users to create or update.
+    /// The local accounts to create or update, from the top-level `users` list. They are not
+    /// validated yet.
     pub users: Vec<User>,
     /// The files to write, in document order.
     pub write_files: Vec<FileEntry>,
@@ -60,13 +61,15 @@ pub struct Document {
     /// The settings that are written as systemd credentials: the peer secret, the join token and
     /// the access control roles.
     pub(super) credentials: Credentials,
-    /// The environment variables from `coreos.fleet`.
+    /// The options in `coreos.fleet`, as environment variables for CoreOS's `fleet` service.
     pub fleet: Variables,
-    /// The environment variables from `coreos.flannel`.
+    /// The `FLANNELD_*` variables from `coreos.flannel`, which are written to the options file of
+    /// `flanneld.service`.
     pub flannel: Variables,
-    /// The environment variables from `coreos.locksmith`.
+    /// The variables from `coreos.locksmith`, for `locksmithd.service`. Their reboot window also
+    /// applies to `etcd-reboot.service`.
     pub locksmith: Variables,
-    /// The systemd units from `coreos.units`.
+    /// The items of `coreos.units`, which are parsed but not yet validated.
     pub units: Vec<Unit>,
     /// The hooks from `coreos.exec-watch`; `None` if `--sections` excludes that section.
     pub hooks: Option<Vec<Hook>>,
@@ -115,7 +118,8 @@ const UNSUPPORTED: &[&str] = &["oem", "update"];
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sections(Option<Vec<String>>);
 
-/// The error for an unknown section name in `--sections`.
+/// The error for an invalid name in `--sections`. The message suggests a similar valid name, if
+/// there is one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown section {}{}", quoted(.name), suggest_section(.name))]
 pub struct UnknownSection {
@@ -181,7 +185,8 @@ impl Sections {
     }
 }
 
-/// Reads the selected sections of a document.
+/// Converts the selected sections of a YAML cloud-config to a `Document`, and adds any errors and
+/// warnings to `report`.
 pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document {
     let mut document = Document {
         hooks: sections.has_coreos("exec_watch").then(Vec::new),

@@ -1,6 +1,8 @@
-//! Checks the items of `write_files` that etcd's security depends on, even if cloud-init writes them.
+//! Validates the `write_files` items that etcd's security depends on, such as its CA file.
 //!
-//! cloud-init skips items that it does not understand, and a member without its CA file would accept every client.
+//! The check also applies when cloud-init, rather than this program, writes the files. cloud-init
+//! skips items that it does not understand, and a member without its CA file would accept every
+//! client.
 
 use super::Document;
 use crate::cloud_config::node::{Entry, Located, Node, Value};
@@ -63,8 +65,8 @@ pub(in crate::cloud_config) fn check_written(
     let is_worker =
         option("ETCD_PROXY").is_some_and(|mode| matches!(parse_mode(mode), Ok(Some(_))));
 
-    // Run the check only on a booted host. During validation or an image build, the files would
-    // seem to be missing, because cloud-init has not written them yet.
+    // Look for missing credential files only on a booted host. During validation or an image build,
+    // cloud-init has not written them yet.
     let is_booted = exists(DOCUMENT) || exists("/var/lib/cloud/instance/user-data.txt");
     if has_data || is_worker || !is_booted {
         return;
@@ -91,7 +93,7 @@ pub(in crate::cloud_config) fn check_written(
     }
 }
 
-/// Returns the paths of the items of `write_files`.
+/// Returns the destination path of each `write_files` item.
 pub(super) fn list_paths(root: &Node) -> Vec<Located<String>> {
     list_items(root).into_iter().filter_map(find_path).collect()
 }

@@ -1,4 +1,4 @@
-//! Parses the items of `coreos.units`.
+//! Parses the `coreos.units` section of a cloud-config, which lists systemd units.
 
 use crate::cloud_config::node::{Located, Node};
 use crate::cloud_config::report::{Position, Report};

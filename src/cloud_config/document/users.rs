@@ -1,4 +1,4 @@
-//! Parses the items of `users`.
+//! Parses the `users` section of a cloud-config.
 
 use crate::cloud_config::node::{Located, Node};
 use crate::cloud_config::report::{Position, Report};

@@ -21,9 +21,9 @@ impl Plan {
     /// Sets up the requested `etcd-announce@` units and removes obsolete ones. `units` are the
     /// items of `coreos.units`.
     ///
-    /// A service is added to the `ANNOUNCE_RECORD` file before its announcer's files are written.
-    /// It is dropped from the record only after those files are removed. An interrupted run
-    /// therefore leaves no untracked files.
+    /// The `ANNOUNCE_RECORD` file lists the announcers that were set up, so that a later run can
+    /// remove them. An announcer is listed before its files are written, and stays listed until
+    /// they are removed. An interrupted run therefore leaves no unlisted files.
     pub(super) fn add_announcements(&mut self, announcements: &Announcements<'_>, units: &[Unit]) {
         let Announcements { wanted, earlier } = announcements;
         let is_wanted = |name: &String| wanted.iter().any(|item| item.name == *name);

@@ -14,8 +14,9 @@ use crate::cloud_config::paths::{self, FILE_RECORD, HOOK_DIRECTORY};
 use crate::cloud_config::report::{Position, Report};
 
 impl Plan {
-    /// Removes the planned writes that would overwrite a hook file or template that was edited on
-    /// the host. A write is kept if the cloud-config's version of that file has changed too.
+    /// Preserves local edits of hook files and templates, by removing the planned writes that would
+    /// overwrite them. If the cloud-config's version of a file has changed too, the cloud-config
+    /// wins, and the write stays in the plan.
     pub(in crate::cloud_config) fn keep_edits(
         &mut self,
         checked: &Checked,
@@ -61,11 +62,11 @@ impl Plan {
                 // Do not restart the hooks, because only the header comment differs.
                 Some(current) if current == new => file.notify = Notify::Nothing,
                 Some(current) if written.is_some_and(|written| written == current) => {}
-                // The file was edited on this host. Keep the edit in two cases:
+                // The file was edited on this host. Keep the edit unless the cloud-config's version
+                // of the file has changed since an earlier run wrote it (`written`).
                 //
-                // - The cloud-config still specifies the content that an earlier run wrote.
-                // - The file comes from `write_files`, and no record shows what an earlier run
-                //   wrote. Releases older than 0.3.0 did not keep that record.
+                // If there is no record of what was written, keep the edit only for a file from
+                // `write_files`. Releases older than 0.3.0 did not record those files.
                 Some(_)
                     if written.map_or(is_listed, |written| is_same(written, new, addresses)) =>
                 {

@@ -2,7 +2,8 @@
 
 use crate::cloud_config::addresses::{Addresses, Kind};
 
-/// Returns `text` with an assignment for each known address. Existing assignments are replaced, and new ones appended.
+/// Returns `text`, the content of `/etc/environment`, with an assignment for each known address.
+/// Existing assignments are replaced, and new ones appended.
 pub fn merge_environment(text: &str, addresses: &Addresses) -> String {
     let mut lines = crate::util::environment_file::pam_lines(text);
     for kind in Kind::ALL {

@@ -10,7 +10,6 @@ use crate::cloud_config::hook_record::{self, HookFile};
 use crate::cloud_config::paths::{self, HOOK_DIRECTORY, HOOK_RECORD};
 use crate::cloud_config::report::Report;
 
-/// The service that runs all hooks.
 const HOOKS_SERVICE: &str = "etcd-hooks.service";
 
 /// The first line of a `hooks-from` file that was generated from `coreos.hooks-from`. It

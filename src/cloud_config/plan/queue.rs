@@ -48,11 +48,14 @@ impl Changes {
 /// The systemctl commands to run once the plan's files are written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Remaining {
-    /// The commands, in order.
+    /// The commands in the order in which to run them: units are enabled and systemd is reloaded
+    /// before any unit is started or stopped.
     pub commands: Vec<Command>,
-    /// The `(verb, unit)` pairs to save, so that later runs know which systemctl commands were
-    /// issued since boot. Each pair comes with the command's index in `commands`. The index is
-    /// `None` for a command that an earlier run issued.
+    /// The systemctl commands issued since boot, as `(verb, unit)` pairs. They are saved for later
+    /// runs.
+    ///
+    /// Each pair comes with its index in `commands`, so that the pair can be left out if the
+    /// command fails. The index is `None` for a command that an earlier run issued.
     pub queued: Vec<((String, String), Option<usize>)>,
 }
 

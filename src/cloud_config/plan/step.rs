@@ -13,7 +13,8 @@ pub struct Command {
 }
 
 impl Command {
-    /// Creates a command with empty standard input.
+    /// Creates a command from a program name followed by its arguments. The command's standard
+    /// input is empty.
     pub fn new<W: Into<String>>(words: impl IntoIterator<Item = W>) -> Self {
         Self {
             words: words.into_iter().map(Into::into).collect(),
@@ -47,7 +48,7 @@ pub struct File {
 /// The unit or daemon affected by a change of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notify {
-    /// No unit or daemon is affected.
+    /// Nothing has to be reloaded or restarted when the file changes.
     Nothing,
     /// The file is a unit file or drop-in of the named unit, so systemd needs a `daemon-reload`.
     UnitFile(String),
@@ -137,7 +138,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Adds a step that writes a file with the default permissions.
+    /// Adds a step that writes a file with mode 0644.
     pub(super) fn write(&mut self, path: String, content: Vec<u8>, notify: Notify) {
         self.steps.push(Step::Write(File {
             path,
@@ -148,7 +149,8 @@ impl Plan {
         }));
     }
 
-    /// Enables a unit for all later boots.
+    /// Adds `unit` to the units that the plan enables permanently, replacing any earlier entry for
+    /// that unit.
     pub(in crate::cloud_config) fn enable(&mut self, unit: &str) {
         self.enables.retain(|enable| enable.unit != unit);
         self.enables.push(Enable {

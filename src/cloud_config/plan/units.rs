@@ -95,7 +95,6 @@ impl Plan {
     }
 }
 
-/// Returns whether the variable `name` holds a password.
 pub(super) fn is_secret(name: &str) -> bool {
     name.ends_with("_PASSWORD")
 }

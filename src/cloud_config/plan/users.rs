@@ -1,4 +1,4 @@
-//! The commands that create and change users.
+//! Builds the commands that create a host's user accounts and set their passwords.
 
 use super::step::Command;
 use crate::cloud_config::accounts::Accounts;
@@ -64,7 +64,6 @@ pub(super) fn to_command(user: &User, accounts: &Accounts) -> Option<Command> {
     Some(command)
 }
 
-/// Appends `flag` and `value`, unless the value is missing or empty.
 fn add_option(words: &mut Vec<String>, flag: &str, value: Option<String>) {
     if let Some(value) = value.filter(|value| !value.is_empty()) {
         words.extend([String::from(flag), value]);

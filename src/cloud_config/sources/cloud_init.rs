@@ -17,9 +17,9 @@ const DIRECTORY: &str = "var/lib/cloud/instance";
 
 /// Loads the cloud-config from the user-data that cloud-init has stored.
 ///
-/// If the user-data has another format, such as multipart MIME, loads the cloud-config that
-/// cloud-init has merged from its parts. If there is no cloud-config at all, the result has no
-/// document.
+/// If the user-data is not a plain cloud-config, but for example multipart MIME, loads the
+/// cloud-config that cloud-init has merged from the parts. If there is no cloud-config at all, the
+/// result has no document.
 ///
 /// # Errors
 ///
@@ -68,8 +68,11 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     })
 }
 
-/// Returns whether user-data looks like a cloud-config although cloud-init did not recognize it. An example is a `coreos`
-/// section below a mistyped `#cloud-config` line. If such user-data were ignored, each host would start its own cluster.
+/// Returns whether user-data looks like a cloud-config although cloud-init did not recognize it. An
+/// example is a `coreos` section below a mistyped `#cloud-config` line.
+///
+/// Such user-data must not be ignored. Without its etcd options, each host would start a cluster of
+/// its own.
 fn is_meant_as_document(given: &[u8]) -> bool {
     let mut unpacked = Vec::new();
     let mut gzip = MultiGzDecoder::new(given).take(form::DOCUMENT_BYTES_MAX as u64);

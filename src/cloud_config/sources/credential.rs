@@ -2,7 +2,8 @@
 //! cases:
 //!
 //! - The credential is missing.
-//! - The credential is an unedited copy of the user-data, and so may be stale.
+//! - The credential was copied from the user-data earlier, and has not been edited on the host. The
+//!   user-data may have changed since the copy was made.
 
 use std::path::Path;
 
@@ -19,8 +20,9 @@ const NAME: &str = "etcd.cloud-config";
 /// Loads the cloud-config from the systemd credential, or from cloud-init's user-data if the
 /// credential is missing.
 ///
-/// Also prefers the user-data if the credential is just an unedited copy of it. Such a copy may be
-/// stale, or truncated because of a typo in the user-data.
+/// The credential's file may itself have been copied from the user-data. Unless it has since been
+/// edited on this host, the user-data is then preferred. The copy may be stale, or truncated
+/// because of a typo in the user-data.
 ///
 /// # Errors
 ///
@@ -76,7 +78,8 @@ fn has_one_document(user_data: &Loaded) -> bool {
     }
 
     let text = String::from_utf8_lossy(bytes);
-    // Also accept user-data that seems to embed the document in a malformed `write_files` item, so
-    // that the parser runs and reports the mistake.
+    // No document could be extracted from `write_files`, so look for a top-level `coreos` section.
+    // Also accept a `write_files` section if the text mentions the document's path. The item may be
+    // malformed, and the parser should run to report that mistake.
     text.contains("\ncoreos:") || text.contains(DOCUMENT) && embedded::has_section(bytes)
 }

@@ -19,7 +19,7 @@ pub enum SourceError {
         /// The cause, such as a denied permission.
         error: io::Error,
     },
-    /// The metadata of a config drive is not JSON.
+    /// A config drive's metadata or cloud-init's instance data cannot be parsed.
     #[error("{path} is not valid JSON: {error}")]
     Json {
         /// The file that failed to parse, such as the drive's `meta_data.json`.
@@ -42,7 +42,7 @@ pub enum SourceError {
         /// The URL with the user name and password redacted.
         url: String,
     },
-    /// A URL contains a character that must be percent-encoded.
+    /// A URL contains a space, a control character or a non-ASCII character.
     #[error(
         "{url:?} contains a character that is not allowed in a URL; encode it, such as a space as %20"
     )]
@@ -78,7 +78,8 @@ pub enum SourceError {
         /// The HTTP status code, such as 404.
         status: u16,
     },
-    /// Every download attempt failed, and the retry limit was reached.
+    /// The download kept failing with transient errors, such as HTTP status 503, until the retry
+    /// limit was reached.
     #[error("{error}; gave up after {attempts} attempts")]
     GaveUp {
         /// The number of requests made, including the first.

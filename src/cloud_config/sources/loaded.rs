@@ -14,7 +14,8 @@ use crate::cloud_config::merge::Metadata;
 pub struct Loaded {
     /// The name of the source, for messages.
     pub name: String,
-    /// The document; `None` if the source has none and that is not an error.
+    /// The document's raw bytes, or `None` if the source has no document and is not required to
+    /// have one.
     pub bytes: Option<Vec<u8>>,
     /// The host name and SSH keys that the cloud provider supplied with the document.
     pub metadata: Metadata,

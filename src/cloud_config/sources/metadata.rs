@@ -94,7 +94,8 @@ pub(super) fn read_json(path: &Path) -> Result<Value, SourceError> {
     })
 }
 
-/// Reads cloud-init's instance data below `root`; null if there is none.
+/// Reads cloud-init's instance data below `root`. Returns JSON null if the file is missing or
+/// empty.
 pub(crate) fn read_instance_data(root: &Path) -> Result<Value, SourceError> {
     read_json(&root.join(INSTANCE_DATA.trim_start_matches('/')))
 }

@@ -21,7 +21,7 @@ use loaded::read;
 pub enum Source {
     /// A file; `-` for the standard input.
     File(String),
-    /// An HTTP or HTTPS URL to fetch.
+    /// An HTTP or HTTPS URL. The download is retried after transient failures.
     Url(String),
     /// The user-data that cloud-init was given for this boot.
     CloudInit,

@@ -14,7 +14,6 @@ pub(crate) struct KeysFileError {
     problem: KeysProblem,
 }
 
-/// The reason why a keys file is refused.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum KeysProblem {
     #[error("{0}")]

@@ -79,8 +79,9 @@ impl HookGroups {
                 continue;
             };
 
-            // Fail only if an affected host is authenticated and may read the prefix. Without this
-            // condition, anyone could block writes to a prefix by claiming to load hooks from it.
+            // Hosts report which prefixes they load hooks from, so anyone could block writes to a
+            // prefix with a false report. Therefore reject the invalid hook only if an affected
+            // host is authenticated and may read the prefix. In other cases, just warn.
             let error = to_line(&format!("{}: {error}", change.key));
             let affects_trusted_host = change
                 .hosts

@@ -66,8 +66,9 @@ async fn undo_halted(
 ) -> Result<(), String> {
     let request = UndoRequest {
         id,
-        // Force the undo even if it removes all keys of a prefix. That is safe, because the hosts that never applied
-        // the change are still running without those keys.
+        // The cluster normally refuses an undo that removes all keys of a prefix. Overriding that
+        // check is safe here, because the hosts that never applied the change are still running
+        // without those keys.
         force: true,
         message: "the rollout halted".to_owned(),
     };

@@ -59,7 +59,6 @@ pub(super) fn commands() -> [Command; 2] {
     ]
 }
 
-/// Runs `host drain` or `host resume`, depending on `verb`.
 pub(super) fn run(global: &GlobalOptions, verb: &str, matches: &ArgMatches) -> Result<(), Exit> {
     let name = auth::read_name(matches);
     session::run(global, async |session| {

@@ -1,7 +1,8 @@
 //! Finds the keys and locks that a drained host has not withdrawn.
 //!
-//! Host reports omit processes of release 0.1.0, and processes that cannot reach the local etcd socket. To find their keys,
-//! this module also searches the service and lock directories.
+//! The host's status report normally lists its announcers and lock holders. It omits those that run
+//! release 0.1.0, or cannot reach the local etcd socket. To find their keys, this module also
+//! searches the service and lock directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -21,12 +22,11 @@ use crate::proto::RangeRequest;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The maximum wait for these to disappear after a host is drained:
+/// The maximum time to wait for a drained host's locks and unreported keys to disappear. An
+/// unreported key is an expiring key that mentions the host's name or address, but is missing from
+/// the host's status report.
 ///
-/// - The host's locks.
-/// - Keys that mention the host, but are missing from its status report.
-///
-/// The wait is short, because the processes that own them may ignore drains.
+/// The wait is short, because the processes that own these locks and keys may ignore drains.
 const UNREPORTED_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The conventional directories for services and locks. They are searched recursively for keys that

@@ -28,7 +28,8 @@ pub(crate) fn command() -> Command {
     Accept::command()
 }
 
-/// Resumes the paused hooks, and prints their names. `directory` holds the hooks' state files.
+/// Lets hooks that were paused by a replacement of the cluster follow the new cluster, and prints
+/// their names. `directory` holds the hooks' state files.
 pub(crate) fn run(
     global: &GlobalOptions,
     matches: &ArgMatches,

@@ -263,8 +263,9 @@ fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) -> Resu
     })
 }
 
-/// Warns about each hook that finds no keys, if the keys exist in the wrong place. Looks in the
-/// other keyspace (v2 or v3), and under the watched key with its leading slash added or removed.
+/// Warns about each hook that seems to look for its keys in the wrong place. If a hook finds no
+/// keys, searches for them in the other keyspace (v2 or v3), and under the watched key with its
+/// leading slash added or removed.
 ///
 /// Prints nothing if the cluster is unreachable.
 fn warn_of_keys_elsewhere(

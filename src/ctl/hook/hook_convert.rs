@@ -12,7 +12,6 @@ use crate::ctl::{Exit, args};
 use crate::host::stderr;
 use crate::util::user_file;
 
-/// Builds the command-line parser for `etcdctl hook convert`.
 pub(crate) fn command() -> Command {
     let path = |name| Arg::new(name).value_parser(value_parser!(PathBuf));
     Command::new("convert")

@@ -96,7 +96,6 @@ fn wrap(text: &str) -> Vec<String> {
     lines
 }
 
-/// Returns the definition of `etcdctl hook` and its subcommands.
 pub(super) fn command() -> Command {
     let directory = directory_option();
     let names = Arg::new("name").value_name("NAME").num_args(0..);

@@ -177,8 +177,11 @@ fn warn_of_removal(used: &TemplateUse, changes: &[KeyChange<'_>]) {
     }
 }
 
-/// Guesses the settings of the hook that uses the template key `used`. The hook is assumed to watch
-/// whichever prefix in `wanted` contains that key. Returns `None` if no prefix contains it.
+/// Guesses the settings of the hook that uses the template key `used`, so that the template can be
+/// checked even if no host has reported those settings.
+///
+/// The hook is assumed to watch whichever prefix in `wanted` contains that key. Returns `None` if
+/// no prefix contains it.
 fn guess_hook(used: &TemplateUse, wanted: &WantedKeys) -> Option<RenderingHook> {
     let prefix = wanted
         .prefixes

@@ -78,7 +78,6 @@ impl Waiters<'_> {
         to_line(&text)
     }
 
-    /// Returns whether `host` is one of the waiting hosts, or the host that blocks them.
     pub(super) fn involves(&self, host: &str) -> bool {
         self.hosts.contains(&host) || self.waits_for(host)
     }

@@ -123,10 +123,12 @@ impl WaitDeadline {
     }
 }
 
-/// Returns whether a step that has its own timeout is still in progress. There are two such steps:
+/// Returns whether the wait's deadline should be extended for a step that has its own timeout.
+/// There are two such steps:
 ///
 /// - A hook outside any rollout is applying a change or rolling back.
-/// - The coordinator is waiting for a service to become healthy.
+/// - The coordinator is waiting for a service to become healthy. This counts only until `idle`, the
+///   time since the last progress, reaches `UNOBSERVED_TURN_LIMIT`.
 fn has_running_step(overview: &Overview, hooks: &[HookResult], idle: Duration) -> bool {
     let is_running = list_unregistered(overview, hooks)
         .iter()

@@ -99,7 +99,6 @@ pub(crate) fn name_phase(rollout: &ListedRollout, host: &ListedHost) -> &'static
     }
 }
 
-/// Formats one line that names a halted rollout, the host that failed, and the reason.
 pub(crate) fn summarize_halt(group: &Group, halt: &ListedHalt) -> String {
     to_line(&format!(
         "{}: failed on {}: {}",
@@ -147,7 +146,6 @@ pub(super) fn describe_step(session: &Session, halt: &ListedHalt) -> Vec<String>
     lines.iter().map(|line| to_line(line)).collect()
 }
 
-/// Formats a Unix timestamp as a UTC date and time. Returns `None` if it is out of range.
 pub(super) fn format_time(seconds: u64) -> Option<String> {
     let time = Timestamp::from_second(i64::try_from(seconds).ok()?).ok()?;
     Some(time.strftime("%F %TZ").to_string())
@@ -169,7 +167,8 @@ pub(super) fn hide_output(rollouts: &mut [ListedRollout]) {
 /// Returns lines that quote the output of the failed hook step. If the output is hidden, they name
 /// the command with which root can read it.
 fn describe_output(session: &Session, halt: &ListedHalt) -> Vec<String> {
-    // Suggest `host show`, because unlike `rollout status` it still has the output after an undo.
+    // Suggest `host show`, which can still print the failed step's output after the change is
+    // undone. `rollout status` cannot.
     let show = format_host_command("show", &halt.host);
 
     match &halt.output {

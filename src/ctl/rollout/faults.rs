@@ -27,7 +27,6 @@ pub(crate) struct UnhealthyInstance<'a> {
 }
 
 impl HostFault<'_> {
-    /// Returns the summary, with the remedies on indented lines below it.
     pub(super) fn describe(&self) -> String {
         let mut text = self.summary.clone();
         for remedy in &self.remedies {
@@ -132,8 +131,12 @@ fn find_fault<'a>(rollout: &ListedRollout, host: &'a ListedHost) -> Option<HostF
     })
 }
 
-/// Returns whether a turn, a reboot or a failed change explains why a host's service instance is missing.
-/// `rollout release` is unsafe in those cases, because other hosts would stop waiting for this host.
+/// Returns whether a turn, a reboot or a failed change explains why a host's service instance is
+/// missing.
+///
+/// If nothing explains it, the instance may have been retired, and the caller suggests `rollout
+/// release`. In the other cases that advice is unsafe, because other hosts would stop waiting for
+/// this host.
 fn is_changing_or_faulty(overview: &Overview, name: &str) -> bool {
     let is_out = overview.out.iter().any(|out| out.host == name);
     let has_unfinished_change = overview

@@ -31,9 +31,11 @@ pub(crate) struct AwaitedHooks {
     query: ProgressQuery,
     /// The rollouts that the awaited hooks take part in.
     groups: Vec<Group>,
-    /// The IDs of the changes that were already in progress when this command started. They are
-    /// fetched at the start, because the cluster stops listing a change as in progress once it is
-    /// undone.
+    /// The IDs of the changes that were already rolling out when this command started.
+    /// `adopt_earlier_changes` waits for their outcomes.
+    ///
+    /// The IDs are fetched at the start, because a later query would miss a change that has been
+    /// undone in the meantime.
     earlier_changes: Vec<u64>,
 }
 

@@ -73,10 +73,13 @@ impl FollowedChange {
         }
     }
 
-    /// Returns whether it is too early to tell the change's outcome. That is so in two cases:
+    /// Returns whether the cluster has yet to confirm which hooks and hosts have seen the change.
+    /// If so, the caller waits for at least `CONFIRMATION_MIN`, even with a shorter `--timeout`.
+    /// There are two cases:
     ///
     /// - The leader lists no hooks for the change yet.
-    /// - A host that is not drained has yet to confirm that it has reread its keys.
+    /// - A host was asked to reread its keys, and has not confirmed doing so. Drained hosts are
+    ///   ignored.
     pub(super) fn awaits_confirmation(&self) -> bool {
         let is_unconfirmed = |rollout: &ListedRollout| {
             rollout
@@ -87,7 +90,6 @@ impl FollowedChange {
         self.progress.hooks.is_empty() || self.overview.rollouts.iter().any(is_unconfirmed)
     }
 
-    /// Lists the state of each hook that the change affects.
     fn list_steps(&self) -> Vec<HookLine<'_>> {
         self.progress
             .hooks
@@ -103,9 +105,9 @@ impl FollowedChange {
             return steps;
         }
 
-        // Show a hook as "waiting" if it is halted, or if its failure was not in the previous poll.
-        // The halt or failure may be left over from an earlier change, and the current change may
-        // still fix it.
+        // A halt or failure may be left over from an earlier change, and the current change may
+        // still fix it. Therefore show a halted hook as "waiting". Do the same for a failed hook,
+        // until two consecutive polls have shown the same failure.
         for (step, hook) in steps.iter_mut().zip(&self.progress.hooks) {
             let is_new_failure = hook.stage.is_failure() && !previous.contains(hook);
             if is_new_failure || step.state == name_stage(HookStage::Halted) {

@@ -104,7 +104,6 @@ pub(super) fn find_participant<'a>(
     rollout.hosts.iter().find(|host| host.name == hook.host)
 }
 
-/// Lists the hooks that are not registered in any rollout of `overview`.
 pub(super) fn list_unregistered<'a>(
     overview: &Overview,
     hooks: &'a [HookResult],

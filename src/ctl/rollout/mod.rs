@@ -31,7 +31,6 @@ use super::{Exit, GlobalOptions, args, global, session};
 use crate::agent::hook::Api;
 use crate::client::RecordError;
 
-/// Returns the clap definition of `etcdctl rollout` and its subcommands.
 pub(crate) fn command() -> Command {
     let verb = |name, about, help| {
         Command::new(name).about(about).after_help(help).args([

@@ -7,7 +7,6 @@ use crate::ctl::session::Session;
 use crate::fleet::rollout::advice::{format_resume, format_unpause};
 use crate::fleet::rollout::{Group, ListedRollout, OperatorCommand, Overview, Phase};
 
-/// Pauses or unpauses each rollout in `overview`.
 pub(super) async fn set_pause(
     session: &Session,
     overview: Overview,

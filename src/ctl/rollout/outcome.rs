@@ -198,7 +198,6 @@ impl WaitReport {
         !hooks.is_empty() && hooks.iter().all(|hook| hook.stage.is_left_out())
     }
 
-    /// Returns `Ok` if the change was applied, or else an error with the failure message.
     pub(crate) fn to_result(&self) -> Result<(), Exit> {
         match self.failure.as_deref() {
             Some(text) => Err(Exit::incomplete(text)),

@@ -7,7 +7,6 @@ use crate::api::Api;
 use crate::ctl::{Exit, args};
 use crate::fleet::rollout::{ListedRollout, Overview};
 
-/// A filter for the rollouts that a command acts on.
 pub(super) enum RolloutSelection {
     /// The rollouts that match the key, `--api` and `--hook` on the command line.
     Named {

@@ -35,13 +35,14 @@ pub(super) struct WaitTargets {
     /// The version that hosts must apply, for each set of watched keys: a store index, and the
     /// digest of the values at that index.
     states: BTreeMap<Vec<Subject>, (u64, String)>,
-    /// The index of the last recorded change to each set of watched keys.
+    /// The index of the last recorded change to each set of watched keys. A host that has applied
+    /// this index counts as up to date.
     ///
-    /// This is a fallback for judging whether a host is up to date. It is used only if both of
-    /// these conditions hold:
+    /// This is a fallback, used only if neither of the usual checks is possible:
     ///
-    /// - The host's release is too old to confirm on request that the host is up to date.
-    /// - The user lacks permission to see the digest of the host's keys.
+    /// - The host cannot be asked for a confirmation, because its release is too old.
+    /// - The digest of the host's keys cannot be compared, because the user lacks permission to see
+    ///   it.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
     /// The progress of each awaited hook, as reported by the cluster. Empty below cluster version
@@ -58,11 +59,12 @@ struct RolloutProbe {
     hosts: BTreeMap<String, HostConfirmation>,
 }
 
-/// A host's confirmation that it has reread its keys. It is kept across polls, because by the next
-/// poll the host may be applying a later change.
+/// A host's response to `etcdctl`'s request to reread its keys. It identifies the version of the
+/// keys that `etcdctl` must wait for. It is kept across polls, because by the next poll the host
+/// may be applying a later change.
 ///
 /// - `index` is the index of the keys that the host had read.
-/// - `applied_index` is the index that the host had applied when it confirmed.
+/// - `applied_index` is the index that the host had applied when it responded.
 /// - `has_applied` becomes true once the host has applied the keys at `index`.
 struct HostConfirmation {
     index: u64,
@@ -106,11 +108,9 @@ impl WaitTargets {
     /// Looks up the index of the last change to each host's keys, so that the command can wait for
     /// the host to reach that index. Call this after [`WaitTargets::read`].
     ///
-    /// This is a fallback, used for a host only if all of these conditions hold:
-    ///
-    /// - The host's release is too old to confirm on request that it is up to date.
-    /// - The user may not see the digest of the host's keys.
-    /// - The change history tracks the watched keys.
+    /// Normally, a host confirms on request that it is up to date, or the digest of its keys shows
+    /// it. The index is looked up only if the host's release is too old to confirm, and the user
+    /// may not see the digest. The lookup requires that the change history tracks the keys.
     pub(super) async fn read_changes(&mut self, session: &Session, overview: &Overview) {
         for rollout in &overview.rollouts {
             for host in &rollout.hosts {
@@ -155,9 +155,10 @@ impl WaitTargets {
                 hosts: BTreeMap::new(),
             });
 
-            // Forget the earlier confirmation request if a restore from backup has lost it, so that
-            // the next poll sends a new one. A lost request has a higher number than the latest
-            // request that the cluster knows (`rollout.probe`).
+            // Requests for hosts to confirm that they are up to date are numbered, and
+            // `rollout.probe` is the latest that the cluster knows. If our earlier request has a
+            // higher number, a restore from backup has lost it. Forget that request, so that the
+            // next poll sends a new one.
             let old = known.remove(&rollout.group);
             let Some(mut probe) = new.or(old.filter(|old| old.number <= rollout.probe)) else {
                 continue;
@@ -371,8 +372,9 @@ impl WaitTargets {
             return Ok(None);
         };
 
-        // Read the keys again to confirm that they have changed. A different digest on the host does not prove it, because
-        // the host may watch a different set of keys.
+        // Read the keys again to confirm that they have changed. The host's digest does not prove a
+        // change, because the host may watch a different set of keys, or the digest may be hidden
+        // from this user.
         let (_, current_digest) = read_keys(client, &self.list_subjects(rollout, host)).await?;
         let has_changed = self
             .find_state(rollout, host)
@@ -431,9 +433,9 @@ impl WaitTargets {
 
     /// Lists the keys that a host's hook watches.
     ///
-    /// If the user lacks read permission for some of those keys, narrows the list to keys at or
-    /// below `self.prefixes`. The cluster signals the missing permission by leaving the hosts'
-    /// `state` digests empty.
+    /// If the user may not read all of those keys, the cluster leaves the hosts' `state` digests
+    /// empty. In that case, lists only the part at or below `self.prefixes`, the prefixes that the
+    /// user has asked to wait for.
     fn list_subjects(&self, rollout: &ListedRollout, host: &ListedHost) -> Vec<Subject> {
         let group = &rollout.group;
         let others = rollout
@@ -489,8 +491,8 @@ fn is_within(key: &str, prefix: &str) -> bool {
 }
 
 async fn read_keys(client: &Arc<Client>, subjects: &[Subject]) -> Result<(u64, String), Exit> {
-    // If there are no keys to read, return index 0. A host that has applied any version of the keys
-    // has reached that index.
+    // The command waits for hosts to reach the returned index. If there are no keys to read, return
+    // 0, so that any index is high enough.
     if subjects.is_empty() {
         return Ok((0, String::new()));
     }

@@ -28,11 +28,11 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// It applies even if `--timeout` is shorter.
 pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 
-/// The maximum time to wait for a failed host to reread its hook file and keys, before its halt is
-/// reported.
+/// The maximum time to wait for a failed host to reread its hook file and keys, before this command
+/// reports the rollout as halted.
 ///
-/// The host's response may show that its hook file has been corrected. The wait is limited, because
-/// the host may be down.
+/// The halt may be about to end if the hook file has just been corrected. The wait is limited,
+/// because the host may be down.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
 
 /// The extra time to wait when a rollout has skipped a failed host. The host may be about to retry,
@@ -43,7 +43,6 @@ const RETRY_GRACE: Duration = Duration::from_secs(3);
 /// time to restart or reconnect.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
-/// The rollouts that a command waits for.
 pub(crate) struct AwaitedRollouts {
     pub(super) selection: RolloutSelection,
     /// Whether the cluster version is at least 5, which is needed to query rollouts by prefix and

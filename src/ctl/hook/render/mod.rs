@@ -188,8 +188,8 @@ fn select_hooks(flags: &RenderFlags, keys: &SiteKeys) -> Result<Hooks, Exit> {
 
 /// Creates the directory of `--out`, and returns its canonical path.
 fn create_root(out: &Path) -> Result<PathBuf, Exit> {
-    // Use 0700, because a rendered file with secrets may be world-readable. On a real host, that
-    // file would be protected by its directory's permissions.
+    // Use 0700 to keep rendered secrets private. A hook may give a secret file a world-readable
+    // mode, and rely on the permissions of its directory on the real host.
     let created = DirBuilder::new().recursive(true).mode(0o700).create(out);
     let root = created
         .and_then(|()| out.canonicalize())

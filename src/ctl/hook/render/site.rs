@@ -70,7 +70,6 @@ impl SiteKeys {
         Ok(())
     }
 
-    /// Returns the keys and values of one keyspace.
     pub(super) fn list(&self, wanted: Api) -> Vec<(&[u8], &[u8])> {
         self.0
             .iter()

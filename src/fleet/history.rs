@@ -48,8 +48,9 @@ pub(crate) struct WantedKeys {
     pub(crate) file: String,
     /// The prefixes that hold hook definitions.
     ///
-    /// Hosts run a hook only if its key has a verified author. A key below these prefixes that has
-    /// no verified author is therefore rewritten, even if its value is unchanged.
+    /// Hosts run such a hook only if an authenticated caller wrote its key. If that is not yet so
+    /// for a key below these prefixes, an authenticated `apply` rewrites the key even if its value
+    /// is unchanged.
     #[serde(
         default,
         rename = "hookPrefixes",

@@ -88,7 +88,10 @@ pub(crate) struct GroupHost {
     pub(crate) name: String,
     pub(crate) address: Option<String>,
     /// Whether the host has authenticated under its name, and may read the prefix that it loads
-    /// hooks from. Only then can the host's report cause a change to those hooks to be refused.
+    /// hooks from.
+    ///
+    /// `etcdctl` refuses an invalid hook definition only if it affects a trusted host. Without that
+    /// rule, anyone could block writes to a prefix by claiming to load hooks from it.
     pub(crate) is_trusted: bool,
     /// The reason why the host currently cannot load updated hook definitions, if any.
     pub(crate) fault: Option<String>,

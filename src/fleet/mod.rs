@@ -8,8 +8,9 @@ pub(crate) mod renewal;
 pub(crate) mod report;
 pub(crate) mod rollout;
 
-/// The factor that converts wall-clock seconds to a revision. A restore from backup uses it to
-/// choose the store's new revision.
+/// The factor that converts wall-clock seconds to a revision. A restore from backup derives the
+/// store's new revision from the clock, so that it exceeds every revision that clients have seen.
 ///
-/// The resulting jump in the revision lets announcers recognize keys that came from a backup.
+/// Announcers rely on the resulting jump: after a restore, they assume that a key came from the
+/// backup if its last write is far below the current revision.
 pub(crate) const RESTORE_REVISIONS_PER_SECOND: u64 = 50_000;

@@ -15,7 +15,7 @@ use crate::fleet::rollout::progress::HookProgress;
 /// that watches service announcements, such as a load balancer's hook.
 const FOLLOWED_KEYS_MAX: usize = 64;
 
-/// The settings and the progress of an announcer.
+/// The settings and the current state of an announcer, as included in its host's report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct AnnouncerFacts {
@@ -156,9 +156,12 @@ impl FollowerProgress {
         !self.lacks_reports && self.pending.is_empty()
     }
 
-    /// Returns whether all hooks that watch the announced key have applied its change, not counting
-    /// failing hooks. An announcer waits for this after adding its key. After removing the key, it
-    /// waits for failing hooks too.
+    /// Returns whether every hook that watches the announced key has either applied the key's
+    /// change or is failing.
+    ///
+    /// An announcer waits for this after adding its key. After removing the key, it uses the
+    /// stricter `is_confirmed`, because a load balancer with a failing hook may still send traffic
+    /// to the service.
     pub(crate) fn is_confirmed_or_failing(&self) -> bool {
         !self.lacks_reports && self.pending.iter().all(|follower| follower.is_failing)
     }

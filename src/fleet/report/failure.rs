@@ -54,7 +54,6 @@ impl StepFailure {
 }
 
 impl ListedFailure {
-    /// Formats the failure's time, step and reason for display.
     pub(crate) fn summarize(&self) -> String {
         let time = format_time(self.time);
         let step = format!("{}: ", self.step);

@@ -39,7 +39,6 @@ impl HookSource {
         item
     }
 
-    /// Describes each rejected hook, with its severity.
     fn list_rejections(&self) -> impl Iterator<Item = (Level, String)> {
         self.rejected.iter().map(|hook| {
             let text = format!("{}: {}", self.api.label(&hook.key), hook.explain());

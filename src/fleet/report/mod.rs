@@ -128,14 +128,15 @@ pub(crate) struct Item {
     /// `hooks-from`.
     #[serde(default, rename = "hooksFrom", skip_serializing_if = "Option::is_none")]
     pub(crate) hooks_from: Option<HookSource>,
-    /// The keys that store a hook's templates, each qualified by its keyspace.
+    /// The keys that store a hook's templates. A v3 key is prefixed with `v3:`.
     #[serde(default, rename = "sourceKeys", skip_serializing_if = "Vec::is_empty")]
     pub(crate) source_keys: Vec<String>,
     /// The settings that determine how a hook renders its templates. Releases older than 0.4.0 omit
     /// them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) inputs: Option<inputs::TemplateInputs>,
-    /// Whether the service's health check is failing while the service is drained or withdrawn.
+    /// Whether the service's health check is failing. Set only while the service is drained or
+    /// withdrawn.
     #[serde(default, rename = "isFailing", skip_serializing_if = "Option::is_none")]
     pub(crate) is_failing: Option<bool>,
     /// The keyspace (v2 or v3) of a service's key. `None` if the announcer or the daemon runs
@@ -243,10 +244,12 @@ pub(crate) struct Report {
     pub(crate) is_starting: bool,
     /// The earliest expiry among the host's certificates, in seconds since 1970.
     pub(crate) certificate_expiry: Option<i64>,
-    /// The reason why this member refused another host's report, if it did so within the last `SILENCE` period.
+    /// The reason why this member last refused the report of another host. Omitted if that refusal
+    /// is older than `SILENCE`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) refusal: Option<String>,
-    /// The workers and standbys that this member refused to admit within the last `SILENCE` period.
+    /// The workers and standbys that this member has recently refused to admit. Refusals older than
+    /// `SILENCE` are omitted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) refused: Vec<RefusedHost>,
     #[serde(flatten)]
@@ -314,7 +317,6 @@ impl Item {
         self.api.unwrap_or_default().label(self.key_or_name())
     }
 
-    /// Formats the item's state as `state (detail)`, or as `state` if there is no detail.
     pub(crate) fn describe(&self) -> String {
         if self.detail.is_empty() {
             self.state.clone()
@@ -394,8 +396,12 @@ impl Items {
         ]
     }
 
-    /// Carries over the items of the `earlier` report that are missing from `self`, except locks,
-    /// and marks their state as unknown. Afterwards, `earlier` contains only those items.
+    /// Fills the gaps in the report of a restarted daemon, whose hooks and services may not all
+    /// have reported yet. Copies the missing items, except locks, from the `earlier` report, and
+    /// marks their state as unknown.
+    ///
+    /// Removes all other items from `earlier`, so that an item that has reported once is never
+    /// copied again.
     fn inherit(&mut self, earlier: &mut Self) {
         // Do not copy locks from the earlier report, because they may have been released since.
         earlier.locks.clear();
@@ -439,11 +445,12 @@ impl Report {
         self.items.bound();
     }
 
-    /// Copies the hooks and services that have not reported since the daemon started from the
-    /// host's `earlier` report, and marks their state as unknown. Without these entries, a daemon
-    /// restart would hide their faults.
+    /// Fills the gaps in this report from the host's `earlier` report, while the daemon is
+    /// starting.
     ///
-    /// Does nothing once the daemon has finished starting.
+    /// A restarted daemon does not know a hook or service until it reports again, so a restart
+    /// would hide its faults. Each missing item is therefore copied from `earlier`, with its state
+    /// marked as unknown.
     fn inherit(&mut self, earlier: &Self) {
         if !self.is_starting || earlier.started > self.started {
             return;
@@ -477,7 +484,7 @@ impl fmt::Display for Heartbeat {
     }
 }
 
-/// Returns the digest of a report's JSON: the start of its SHA-256.
+/// Returns the first 8 bytes of the SHA-256 of `json`, as a big-endian number.
 pub(crate) fn digest(json: &[u8]) -> u64 {
     let hash = ring::digest::digest(&ring::digest::SHA256, json);
     let start = hash.as_ref().first_chunk();

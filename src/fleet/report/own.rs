@@ -172,8 +172,8 @@ impl Reporter {
 
 /// Encodes the status items, so that [`Reporter::restore`] can load them after a restart.
 ///
-/// Omits frequently changing details. The result therefore changes only when an item or a fault
-/// appears or disappears.
+/// Omits frequently changing details, because the caller writes each new result to disk. The result
+/// changes only when an item or a fault appears or disappears.
 pub(crate) fn summarize(mut items: Items) -> Vec<u8> {
     items.locks.clear();
     items.omitted = 0;

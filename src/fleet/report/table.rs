@@ -25,11 +25,11 @@ pub(super) const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 pub(super) const HOSTS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 32 << 20;
 
-/// The error for a report that does not fit into the table.
+/// The error for a report that would make the table exceed `HOSTS_MAX` or `BYTES_MAX`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Full;
 
-/// The reports, by the name of their host.
+/// The status reports that a member knows of, by host name.
 #[derive(Default)]
 pub(crate) struct Table {
     entries: BTreeMap<String, Entry>,
@@ -264,9 +264,9 @@ impl Table {
         let contested = shared.contested.and_then(to_time);
 
         if let Some(local) = self.entries.get_mut(&shared.name) {
-            // Detect a cloned host, that is, two running daemons with the same name but different
-            // start times. To rule out a restart, require that the daemon in `local` reported both
-            // before and after the daemon in `shared`.
+            // Detect a cloned host, that is, two running daemons with the same name. Different
+            // start times could also mean a restart. Therefore also require an overlap: the daemon
+            // in `local` must have reported both before and after the daemon in `shared`.
             let is_copy = shared
                 .started
                 .is_some_and(|other| Some(other) != local.started())
@@ -292,9 +292,9 @@ impl Table {
             return Some(shared.name);
         }
 
-        // Ignore the error of a full table, because the report was only relayed by another member.
-        // The reporting host gets its own error if the member that it contacts directly has no room
-        // either.
+        // Drop the report silently if the table is full, because it is only a copy from another
+        // member. A host is told of a full table only by the member to which it sends its report
+        // directly.
         let report = shared.digest.zip(shared.report);
         let _ = self.insert(shared.name, heard, contested, report, shared.is_proven);
         None

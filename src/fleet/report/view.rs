@@ -27,7 +27,7 @@ const EXPIRY_PROBLEM: i64 = 7 * DAY;
 /// a complete suggested command.
 const RECORD_DETAIL_BYTES_MAX: usize = 2000;
 
-/// All hosts, as one member sees them.
+/// The status of all hosts in the fleet, as collected by one member.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct View {
     /// The name of the member that produced this view.
@@ -75,7 +75,7 @@ pub(crate) struct Host {
     /// The host's state in each rollout that it has registered for.
     pub(crate) rollouts: Vec<Item>,
     pub(crate) problems: Vec<Problem>,
-    /// The digest of the host's machine id.
+    /// The digest of the host's machine id, used to find which host holds the reboot lock.
     #[serde(skip)]
     machine: Option<u64>,
 }

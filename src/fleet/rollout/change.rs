@@ -15,7 +15,6 @@ use super::{
 /// applies separately to the number of host records, such as those of drained hosts.
 pub(super) const RECORDS_MAX: usize = 20_000;
 
-/// The maximum number of rollouts that one host may register in.
 pub(super) const ROLLOUTS_OF_HOST_MAX: usize = 256;
 
 /// The maximum length of the reason given for a drain or a failure, in characters.
@@ -230,7 +229,6 @@ fn check_reason(reason: &str) -> Result<(), Refusal> {
     is_valid.then_some(()).ok_or(Refusal::LongReason)
 }
 
-/// Validates the number and format of the names in a hook's `services` setting.
 pub(super) fn check_services(names: &[String]) -> Result<(), Refusal> {
     if names.len() > KEYS_MAX {
         return Err(Refusal::LargeStep);

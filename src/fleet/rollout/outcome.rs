@@ -141,7 +141,6 @@ pub(crate) struct ChangeProgress {
     /// The progress of each hook. Once the change's outcome is final, this shows the recorded
     /// results instead of the live state.
     pub(crate) hooks: Vec<HookResult>,
-    /// Whether any of the listed hooks is currently rolling back.
     pub(crate) is_rolling_back: bool,
     /// The queried prefixes that no hook watches. If the query is about one change, a hook counts
     /// only if it watches one of the changed keys.

@@ -60,7 +60,8 @@ pub(crate) struct ListedOut {
 pub(crate) struct ListedReboot {
     pub(crate) host: String,
     pub(crate) waits_for: Option<Obstacle>,
-    /// The exact reason why the reboot is waiting. Always `None` below cluster version 6.
+    /// The reason why the reboot is waiting, in more detail than `waits_for`. Always `None` below
+    /// cluster version 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) blocker: Option<ListedBlocker>,
 }

@@ -38,7 +38,7 @@ pub(crate) struct HookProgress {
     /// The hook's current failure, cleared by the next successful attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<HookFailure>,
-    /// The reason why the hook cannot attempt any change, such as a missing permission.
+    /// The problem, such as a missing permission, that keeps the hook from attempting any change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) inability: Option<String>,
     /// Whether the hook file or a local template has changed since the hook last succeeded.

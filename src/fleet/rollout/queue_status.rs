@@ -45,9 +45,10 @@ pub(crate) struct HookFacts {
     /// The hook's `services` setting. `None` means that the hook affects every service on its host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) affected: Option<Vec<String>>,
-    /// Whether `verify` was already failing before the change, or `None` if unknown. The hook runs
-    /// `verify` beforehand only if one of the host's services is already down; see
-    /// [`TurnTerms::is_degraded`].
+    /// Whether `verify` was already failing before the change, or `None` if unknown.
+    ///
+    /// The hook runs `verify` beforehand only if some service on the host is already down, to learn
+    /// whether that service is its own. See [`TurnTerms::is_degraded`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) was_failing: Option<bool>,
 }
@@ -118,7 +119,8 @@ pub(crate) enum QueuePlace {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct QueueStatus {
     pub(crate) revision: u64,
-    /// The revision at which hosts were last asked to reread their hook files and keys.
+    /// The revision of the rollout and drain records at which hosts were last asked to reread their
+    /// hook files and keys.
     pub(crate) probe: u64,
     /// Whether an operator has drained the host.
     pub(crate) is_drained: bool,
@@ -154,8 +156,9 @@ pub(crate) struct TurnTerms {
     /// withdraw these services before running its command. The keys are normalized by
     /// `to_service_keys`.
     pub(crate) replaceable: Vec<String>,
-    /// Whether some service on the host was down before the turn, and it is unknown whether that
-    /// service is the hook's own. If so, the hook runs `verify` before the change to find out.
+    /// Whether some service on the host was down before the turn, and it is unknown whether the
+    /// hook manages that service. If so, the hook runs `verify` before the change, so that an
+    /// existing outage is not blamed on the change.
     pub(crate) is_degraded: bool,
     /// Whether root has overridden the safety checks, so that the change proceeds even if a load balancer's hook is failing.
     pub(crate) is_overridden: bool,
@@ -185,7 +188,6 @@ impl ListedBlocker {
     pub(crate) const PAUSED: &str = "paused";
     pub(crate) const SET_ASIDE: &str = "set-aside";
 
-    /// Returns the reason, followed by the advice if there is any.
     pub(crate) fn describe(&self) -> String {
         match self.advice() {
             Some(advice) => format!("{}; {advice}", self.reason),
@@ -248,7 +250,6 @@ pub(crate) struct RebootRequest {
     pub(crate) origin: StepOrigin,
 }
 
-/// The parameters of a request to list rollouts.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RolloutQuery {

@@ -34,7 +34,6 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
-    /// Returns whether the host's last change has failed.
     pub(crate) fn is_failure(self) -> bool {
         self.is_undone() || matches!(self, Self::RollingBack | Self::Failed)
     }

@@ -20,8 +20,8 @@ impl Group {
     }
 }
 
-/// A version of a hook's keys as one host saw it, identified by digests of the values and of the
-/// rendered files.
+/// A version of a hook's keys as one host saw it. It is identified by digests of the values, and of
+/// the rendered files and hook settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct View {
     /// The store index at which the keys were read. Hosts may read identical values at different indices.
@@ -29,7 +29,9 @@ pub(crate) struct View {
     /// Two digests joined by `+`. The first covers the keys and their values, and the second also
     /// covers directories.
     pub(crate) state: String,
-    /// The digest of the rendered files, which may differ between hosts.
+    /// The digest of the rendered files and of the hook settings that affect success, such as the
+    /// command, `verify`, the timeouts, and the files' paths and permissions. Computed by
+    /// `digest_try`. It may differ between hosts.
     pub(crate) content: String,
     /// The part of the keys that the host lacks permission to read. The member that receives the
     /// request checks this field and then clears it, so it is never replicated.
@@ -83,8 +85,7 @@ impl View {
         self.state.split('+').next() == other.state.split('+').next()
     }
 
-    /// Returns whether both versions of the keys have the same values, and produce the same
-    /// rendered files.
+    /// Returns whether both versions have the same values, rendered files and hook settings.
     pub(crate) fn is_like(&self, other: &Self) -> bool {
         self.has_values_of(other) && self.content == other.content
     }

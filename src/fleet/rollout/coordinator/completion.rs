@@ -140,8 +140,10 @@ pub(super) fn is_expected(state: &FleetState, host: &str, participant: &Particip
 }
 
 /// Returns the version of the keys that every host has applied, ignoring hosts that the rollout
-/// does not wait for. Returns `None` if the hosts have applied different versions, or if every host
-/// has a service down.
+/// does not wait for. The caller records that version as known to be good.
+///
+/// Returns `None` if the hosts have applied different versions. Also returns `None` if every host
+/// has a service down, because no host then shows that the version works.
 fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'a View> {
     let expected = || {
         rollout

@@ -132,8 +132,9 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     let was_drained = state.has_drain(host, cause);
     let is_drained = drain.reason.is_some();
 
-    // Bump the revision even if the drain state stays the same. An older request that arrives late
-    // is then recognized as outdated, and cannot undo this one.
+    // `state.drained` is the revision of the last update to any drain. Advance it even if this
+    // request changes nothing. An older request that arrives late is then rejected as outdated, and
+    // cannot undo this one.
     state.drained = revision;
     state.update_host(host, |record| {
         record.drains.remove(&cause);
@@ -159,9 +160,10 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     }
 
     state.update_host(host, |record| {
-        // `rollout release` tells the other hosts to stop waiting for this host. Keep that in
-        // effect when this host finishes a reboot, or begins a reboot while an operator has drained
-        // it.
+        // Starting or ending a drain normally records a new absence. That cancels an earlier
+        // `rollout release`, which told the other hosts to stop waiting for this host. Keep the
+        // release in two cases: the host is finishing a reboot, or it is beginning a reboot while
+        // drained by an operator.
         let is_released = record
             .absence
             .as_ref()

@@ -11,9 +11,9 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 
-/// The time window for counting service failures on two hosts as simultaneous, which suggests a
-/// shared outage rather than a bad change. The other host may have failed up to this many seconds
-/// earlier.
+/// The maximum time by which a service may have failed earlier on another host, for the two
+/// failures to count as simultaneous. Simultaneous failures suggest a shared outage rather than a
+/// bad change.
 const SIMULTANEOUS_SECONDS: u64 = 30;
 
 /// The name of the hook step that waits for the host's services to be announced again.
@@ -130,10 +130,12 @@ pub(super) fn record_lost_service(
         return;
     };
 
-    // Check whether the keys have changed at all. They have not if `view` has the newest known-good
-    // values, and all other hosts run those values too. The turn must then have applied a local
-    // edit of the hook, so blame that edit. In other cases, known-good values usually mean that the
-    // host was returning to an earlier version.
+    // The first failure with known-good values is normally blamed on the host, because those values
+    // have worked before.
+    //
+    // Make an exception if the keys have not changed at all: `view` has the newest known-good
+    // values, and all other hosts run them too. The turn must then have applied a local edit of the
+    // hook, so blame that edit.
     let has_same_values = rollout
         .known_good
         .first()
@@ -154,10 +156,12 @@ pub(super) fn record_lost_service(
     act_on_blame(rollout, blame, halt);
 }
 
-/// Counts the service's failing and healthy instances on other hosts, to tell a bad change from an
-/// unrelated outage. `since` is the Unix time at which the instance on `host` failed.
+/// Counts the service's failing and healthy instances on other hosts, skipping those that a change
+/// or a drain may have affected. If the remaining instances fail too, the cause is probably an
+/// unrelated outage, and not a bad change.
 ///
-/// Skips instances that a change or a drain may have affected.
+/// `since` is the Unix time at which the instance on `host` failed. Failures that began well before
+/// that time are not counted.
 pub(super) fn count_failing_peers(
     state: &FleetState,
     group: &Group,
@@ -253,9 +257,11 @@ fn assign_blame(
         .others(host)
         .any(|(_, other)| other.has_passed_with(view));
     if participant.hook.is_new && runs_elsewhere {
-        // Do not blame the values, because they work on other hosts. If this host had a working
-        // service and is rolling back, continue the rollout without the host. Otherwise the host
-        // would retry forever, and restart its service each time.
+        // The hook has never succeeded on this host, but the same values work on other hosts, so do
+        // not blame the values.
+        //
+        // If this host had a working service and is rolling back, continue the rollout without the
+        // host. This keeps the host from retrying forever, and restarting its service each time.
         let has_live_service = participant
             .state
             .turn()

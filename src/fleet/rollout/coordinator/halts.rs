@@ -165,9 +165,12 @@ impl Rollout {
     /// Halts the rollout with `new`, unless another host's halt already blocks the same version of
     /// the keys.
     pub(super) fn begin_halt(&mut self, mut new: Halt) {
-        // Replace an earlier halt for the same values if this failure is stronger evidence that the
-        // values are bad. It is if the earlier halt was blamed on a hook file, or came from a new
-        // hook while this hook has succeeded before.
+        // If the same values have already halted the rollout, replace that halt if it is weaker
+        // evidence against the values. That is so in two cases:
+        //
+        // - The earlier halt was blamed on a hook file.
+        // - The earlier halt came from a hook that had never succeeded, while the hook that failed
+        //   now has succeeded before.
         let is_weaker = |old: &Halt| old.is_of_file || old.hook.is_new && !new.hook.is_new;
         if self
             .active_halt()
@@ -199,8 +202,9 @@ impl Rollout {
             return;
         }
 
-        // If another host has already seen newer and different values, record them in the halt as
-        // the presumed fix. Consider only hooks that read the same keys.
+        // The bad values may already have been replaced. If a host has seen newer and different
+        // values, record their index in the halt, because they presumably fix the failure. Compare
+        // only hooks that read the same keys.
         let is_recursive = self.participants.values().any(|other| other.hook.recursive);
         for other in self.participants.values() {
             if other.hook.recursive == is_recursive && other.hook.keys == new.hook.keys {
@@ -210,11 +214,11 @@ impl Rollout {
         self.halt(new);
     }
 
-    /// Halts the rollout because a new hook file probably has a mistake. Called when a new hook
-    /// fails with values that work on other hosts.
+    /// Halts the rollout because a new hook file probably has a mistake. Called when a hook that
+    /// has never succeeded on its host fails with values that work on other hosts.
     ///
-    /// The halt blocks a host only if its hook file equals the failed one, or is also new and has
-    /// not run yet.
+    /// The values are not to blame, so the halt blocks only hosts whose hook file may have the same
+    /// mistake: the failed file itself, or a new or edited file that has not run yet.
     pub(super) fn halt_first_files(&mut self, halt: Halt) {
         let are_values_halted = self.active_halt().is_some_and(|active| !active.is_of_file);
         if halt.suspect_files.is_empty() || are_values_halted {
@@ -276,9 +280,10 @@ impl Rollout {
                 ..halt
             });
         } else if halt.view.state != view.state {
-            // The host that caused the halt has now succeeded with the same key values, but a
-            // different set of v2 directories. The old set must have caused the failure. Keep the
-            // halt, to block lagging hosts that still see the old set.
+            // The host that caused the halt has now succeeded with the same key values. `state`
+            // also covers v2 directories, so those must have changed, and the old directories must
+            // have caused the failure. Record this version as the fix if it is newer. Keep the
+            // halt, to block lagging hosts that still see the old directories.
             let fixed_at = (view.index > halt.view.index).then_some(view.index);
             self.halt(Halt { fixed_at, ..halt });
         } else {
@@ -330,12 +335,12 @@ impl Rollout {
         }
     }
 
-    /// Checks whether the rollout must stay halted, although the host that caused the halt
-    /// `refuted` has since succeeded. If the same values have taken a service down on another host,
-    /// returns a new halt for that host.
+    /// Returns a halt to replace `refuted` if the same values have taken a service down on another
+    /// host. The host that caused `refuted` has since succeeded, which would normally end the halt.
     fn find_lost_service(&self, refuted: &Halt) -> Option<Halt> {
-        // If the host that caused the halt has succeeded with different files, those files are a fix. Do not halt again,
-        // because the hosts that are down need that fix too.
+        // If the host that caused the halt has succeeded with different rendered files or hook
+        // settings, that difference is a fix. Do not halt again, because a halt would keep the fix
+        // from the other hosts whose service is down.
         let passed = self.participants.get(&refuted.host)?;
         if passed.view.content != refuted.view.content {
             return None;
@@ -372,10 +377,11 @@ impl Rollout {
         can_be_ended && halt.hook.keys != hook.keys
     }
 
-    /// Returns another host of this rollout whose hook is recursive, if `hook` is not.
+    /// Detects a hook that sees fewer keys than its peers because it lacks `recursive`. If `hook`
+    /// is not recursive, returns another host of this rollout whose hook is.
     ///
-    /// Returns `None` if some recursive hook sees the same keys and values as `view`. The differing
-    /// setting is then harmless.
+    /// Returns `None` if some recursive hook sees the same keys and values as `view`, because the
+    /// differing setting is then harmless.
     fn find_recursive_mismatch<'a>(
         &'a self,
         host: &'a str,
@@ -399,8 +405,10 @@ impl Rollout {
         files.into_iter().collect()
     }
 
-    /// Lists the digests of hook files that have not succeeded on any host yet. Considers only new
-    /// hooks that are waiting for a turn and have not failed. Skips the host `except`.
+    /// Lists the digests of new hook files that have not succeeded on any host yet. These files may
+    /// contain the same mistake as the one that has just failed on the host `except`.
+    ///
+    /// Considers only the other hosts that are waiting for a turn and have not failed.
     fn list_untried_new_files(&self, except: &str) -> Vec<String> {
         let is_untried = |other: &Participant| {
             let needs_turn = other

@@ -38,8 +38,9 @@ pub(super) fn learn_from_request(state: &mut FleetState, evidence: &Evidence<'_>
         return;
     };
 
-    // If the host's daemon sends status reports, ignore the services listed in an unauthenticated
-    // request. Any local user could otherwise add instances.
+    // Ignore the services in an unauthenticated request if the host's daemon sends status reports,
+    // which list the services anyway. Any local user could send that request to register fake
+    // service instances.
     if !is_trusted && evidence.observed.hosts.contains_key(host) {
         return;
     }

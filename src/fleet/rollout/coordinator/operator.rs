@@ -1,7 +1,8 @@
 //! Carries out the operator commands that resume a halted rollout or unblock waiting hosts.
 //!
-//! The `seen` parameter is the revision of the rollout records that the operator last read. A
-//! command does not affect anything that happened after that revision.
+//! The `seen` parameter is the revision of the rollout records that the operator last read. It
+//! keeps a command from acting on newer state. For example, `resume` does not end a halt that the
+//! operator has not seen yet.
 
 use super::observations::Evidence;
 use super::queue::{Answer, Queue};
@@ -29,11 +30,14 @@ pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result
     Ok(())
 }
 
-/// Lets the fleet continue without `host`:
+/// Carries out an operator's command to let the fleet continue without `host`:
 ///
 /// - Revokes the host's turn in the rollout given by `only`, or in all rollouts if that is `None`.
 /// - Cancels the host's queued reboot.
 /// - Stops waiting for the host and its missing service instances to come back.
+///
+/// `seen` is the revision of the rollout records that the operator last read. A turn that was
+/// granted after `seen` is not revoked.
 pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, seen: u64) {
     let revision = state.next_revision();
     state.update_hooks(host, only, |participant| {
@@ -61,10 +65,11 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
         }
 
         for instance in record.instances.values_mut() {
-            // Keep tracking a service's only instance while this host is still applying a change or
-            // recovering from one. The service may yet fail over to another host, and a failover is
-            // not detected for a `Released` instance. This host would then keep waiting for the
-            // instance to return.
+            // Mark missing instances as `Released`, so that other hosts stop waiting for them.
+            //
+            // Exempt a service's only instance while this host is still applying a change or
+            // recovering from one. This host waits until that instance returns or fails over to
+            // another host, and the failover of a `Released` instance would go undetected.
             let may_be_taken_over =
                 is_at_work && instance.redundancy == Redundancy::Alone && !instance.had_peer;
             let is_missing = instance.health.is_remembered() && !instance.health.is_announced();
@@ -138,8 +143,9 @@ pub(super) fn override_wait(
     })
 }
 
-/// Returns the revision of the rollout records since which `participant` may have been blocking
-/// other hosts, or `None` if it cannot block them.
+/// Returns when `participant` may have begun to block other hosts, as a revision of the rollout
+/// records. Returns `None` if it cannot block them. `release` uses this to leave alone any turn or
+/// request that is newer than what the operator saw.
 ///
 /// For a participant with a turn, this is the revision at which the turn was granted. For any other
 /// participant, it is the revision at which its record last changed.

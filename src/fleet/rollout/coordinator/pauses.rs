@@ -74,11 +74,11 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
     }
 }
 
-/// Stops hosts from applying an undo during a paused rollout if the watched keys also have a change
-/// that the history did not record.
+/// Withdraws an undo's permission to bypass a rollout's pause, if the watched keys also have a
+/// change that the history did not record.
 ///
-/// An undo may normally bypass the pause, but here hosts would apply the unrecorded change along
-/// with it.
+/// Hosts may normally apply an undo while the rollout is paused. In this case they would apply the
+/// unrecorded change along with it.
 pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
     for (group, rollout) in &state.rollouts.clone() {
         let Some(Pause {

@@ -80,9 +80,9 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
                 && member.instance.health.is_passing()
                 && has_peer(member, &members, Health::is_passing)
         };
-        // Detect a newly announced instance, because the other instances must then pass a new
-        // health check. A check shows redundancy only if it passes while another instance is
-        // announced too.
+        // A service counts as redundant once two instances have each passed a health check while
+        // both were announced. So detect a newly announced instance: the checks that the others
+        // passed before it appeared do not count.
         let has_newcomer = members.iter().any(|member| {
             let is_new = matches!(
                 member.instance.redundancy,
@@ -111,9 +111,10 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             {
                 instance.health = Health::TakenOver;
             }
-            // Once rollouts track no other instance of the service, keep `had_peer` only if another
-            // host still announces the service. A stale flag would wrongly turn off failover
-            // detection during a turn or a drain.
+            // `had_peer` records that another host also ran the service when this instance was
+            // taken down. It turns off failover detection during a turn or a drain, so it must not
+            // go stale. Once rollouts track no other instance, keep the flag only if another host
+            // still announces the service.
             if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
@@ -133,9 +134,11 @@ pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: 
     state.update_host(host, |record| {
         for (key, instance) in &mut record.instances {
             if instance.health.is_announced() {
-                // During a failover, the old and the new primary can both be announced briefly,
-                // which must not count as redundancy. Assume that this instance may be an old
-                // primary in two cases:
+                // Record no peer if this instance may be a demoted primary. During a failover, the
+                // old and the new primary can both be announced briefly, and that must not count as
+                // redundancy.
+                //
+                // The instance may be a demoted primary in two cases:
                 //
                 // - It is not passing its health check.
                 // - It has a health check, and has been the service's only instance so far.
@@ -169,9 +172,10 @@ fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key:
         .any(|other| service.has_instance(other) && is_live(other))
 }
 
-/// Returns whether `members` includes a service instance on a different host whose health satisfies
-/// `is_wanted`. Ignores instances that are known only from an unauthenticated source, unless
-/// `member` is such an instance too.
+/// Returns whether the service instance `member` has a peer in `members`: an instance that is on a
+/// different host, and whose health satisfies `is_wanted`.
+///
+/// If `member` is known from an authenticated source, the peer must be too.
 fn has_peer(member: &Member<'_>, members: &[Member<'_>], is_wanted: fn(Health) -> bool) -> bool {
     members.iter().any(|peer| {
         let may_count = !peer.instance.is_unproven || member.instance.is_unproven;
@@ -202,9 +206,13 @@ fn is_redundant(members: &[Member<'_>]) -> bool {
     is_declared || is_proven_on_two_hosts
 }
 
-/// Checks whether this instance really runs alongside another announced instance of its service.
-/// Returns `Checked` if it has passed a health check or renewed its key since the other instance
-/// appeared. Returns `Overlapping` until then.
+/// Checks whether the instance `member` really runs alongside another announced instance of its
+/// service. Two keys alone do not show this: after a failover, the old instance keeps its key until
+/// its next health check.
+///
+/// Returns `Checked` once `member` has stayed announced for a full health check period since the
+/// other instance appeared. An instance without a health check must also have renewed its key.
+/// Returns `Overlapping` until then.
 fn rate_overlap(
     evidence: &Evidence<'_>,
     timers: &mut Timers,
@@ -224,8 +232,9 @@ fn rate_overlap(
         .and_then(|announcer| announcer.check_period)
         .unwrap_or(ASSUMED_CHECK_PERIOD);
 
-    // Measure how long this instance has run alongside another, but only up to its host's last
-    // report. Later time proves nothing, because a dead host cannot report a failed health check.
+    // Measure how long this instance has run alongside another, to tell whether it must have passed
+    // a health check in that time. Count only up to its host's last report, because the host may
+    // have died since, and could then not report a failed check.
     let reported_overlap = timers
         .elapsed(timer.clone())
         .saturating_sub(report.map_or(Duration::ZERO, |report| report.age));
@@ -261,8 +270,9 @@ fn has_failed_over(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Memb
 /// Returns whether a service instance is expected to come back after the turn or drain that took it
 /// down.
 ///
-/// Returns false unless the service already had a second instance at that time. A second instance
-/// that appeared only afterwards may be a failover replacement.
+/// This requires that another host was already running the service when the instance went down. If
+/// the other host started only afterwards, the service may have failed over to it, and this
+/// instance may stay down.
 fn must_return(state: &FleetState, member: &Member<'_>) -> bool {
     let is_absent = state
         .hosts

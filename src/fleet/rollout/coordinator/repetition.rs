@@ -11,8 +11,9 @@ use super::{ChangeHistory, HookReports, carry_out};
 use crate::fleet::rollout::state::FleetState;
 use crate::fleet::rollout::{Change, FleetRequest, Response, RolloutStep, Verdict};
 
-/// Responds to a hook's `Applied` report if the report changes no rollout record. Returns `None`
-/// for any other request, which then needs the normal handling that examines every host.
+/// Responds at once if an idle hook merely repeats its `Applied` report, so that no rollout record
+/// changes. This fast path avoids the normal handling, which examines every host. Returns `None`
+/// for any other request.
 pub(crate) fn confirm_repetition(
     before: &FleetState,
     history: &dyn ChangeHistory,

@@ -129,9 +129,12 @@ impl Role<'_> {
         self.instances().next().is_some() && self.instances().all(is_former_holder)
     }
 
-    /// Returns whether the host's instance `lost` may have stopped because the host took over this
-    /// service, as when a replica becomes the primary. Returns false if any host has been seen
-    /// running both services together.
+    /// Returns whether taking over this service could explain why the host has stopped another
+    /// service, whose key is `lost`. For example, a host stops its replica service when it becomes
+    /// the primary.
+    ///
+    /// Returns false if any host has been seen running both services together, which shows that one
+    /// does not replace the other.
     pub(super) fn may_replace(&self, lost: &str) -> bool {
         !self
             .instances()

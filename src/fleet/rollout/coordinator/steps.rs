@@ -16,7 +16,6 @@ use crate::fleet::rollout::{
     Cause, Condition, Group, HookFacts, Refusal, Request, RolloutStep, StepTrust, Verdict, View,
 };
 
-/// A hook's rollout request, with the identity of its sender.
 pub(super) struct Step<'a> {
     pub(super) group: &'a Group,
     pub(super) host: &'a str,
@@ -94,8 +93,9 @@ pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
         return;
     }
 
-    // End the halt if it was caused by this host, whose hook had never succeeded. The host is
-    // leaving the rollout, so it can no longer end the halt with a successful retry.
+    // A halt normally stays in effect when the host that caused it leaves. End the halt if the hook
+    // had never succeeded on that host, because the fault may then lie with the host instead of the
+    // keys. After leaving, the host could no longer end the halt with a successful retry.
     if rollout
         .active_halt()
         .is_some_and(|halt| halt.host == host && halt.hook.is_new)
@@ -184,9 +184,10 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         });
 
     participant.hook = hook;
-    // Hooks get numbered requests to reread their hook file and keys. Record the latest number that
-    // this hook has confirmed. Treat a number above the current one (`rollout.probe`) as 0, because
-    // it dates from before a restore from backup.
+    // Commands such as `etcdctl rollout wait` ask hooks to reread their hook file and keys. These
+    // requests are numbered, and `rollout.probe` is the latest. Record which request this hook has
+    // completed. Treat a number above `rollout.probe` as 0, because it was issued before the
+    // cluster was restored from a backup.
     participant.confirmed = if facts.confirmed <= rollout.probe {
         facts.confirmed
     } else {
@@ -347,7 +348,8 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     }
 }
 
-/// Returns the availability of the host's services before its turn.
+/// Returns the availability of the host's services before its turn. If the turn fails, the result
+/// helps to decide whether the change is to blame.
 ///
 /// If the hook affects no announced service, the host normally counts as up. It counts as down if
 /// it is still broken by an earlier failure that was not blamed on the change.
@@ -362,8 +364,9 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
         return Availability::Down;
     }
 
-    // Rate the host as degraded if one of its services failed recently, even if the service is up
-    // again. It may be crash-looping, and the monitoring that would detect another crash stops when
+    // A service that failed recently may be crash-looping, even if it is up right now. Rate its
+    // host as degraded, so that the hook tests whether `verify` already fails before the change.
+    // The rollout itself would miss the next crash, because it stops monitoring the service when
     // the turn begins.
     let availability = state.availability(host, &participant.hook);
     if availability == Availability::Up && participant.is_losing_service() {
@@ -412,9 +415,10 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         && !before.has_passed_with(view)
         && had_halted_values
     {
-        // The service is down, and the new values render the same files that broke it. Restart the
-        // failure detection (`Watch::Lost`), so that the rollout halts for the new values too
-        // unless the service recovers.
+        // Earlier values took this host's service down, and halted the rollout. The new values
+        // render the same files, so they have fixed nothing. Treat the service as newly failed
+        // (`Watch::Lost`), so that the rollout halts for the new values too unless the service
+        // recovers.
         participant.watch = Some(Watch::Lost {
             keys: vec![key.clone()],
             lost: key.clone(),

@@ -36,7 +36,7 @@ pub(super) enum Timer {
     /// A host that has applied the change has taken over a service from another host, and still
     /// runs all of its own services.
     NewRole(Group, String),
-    /// The health of a host that has applied the change is unknown.
+    /// A host has applied the change, but its health is unknown.
     Uncertain(Group, String),
     /// The rollout has continued without a failed host, whose services are still down.
     SetAside(Group, String),

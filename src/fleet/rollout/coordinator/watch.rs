@@ -160,9 +160,12 @@ impl Watched<'_> {
             return None;
         }
 
-        // Start monitoring a service that has failed over to this host, such as a database primary.
-        // The failover may have stopped another service here, such as the replica. Wait one health
-        // check period first, so that this stop is detected while the primary still counts as new.
+        // If a service such as a database primary has failed over to this host, add it to the
+        // monitored `keys`.
+        //
+        // Wait one health check period first. The failover may have stopped another service here on
+        // purpose, such as the replica. That stop is attributed to the failover only if it is
+        // detected before the primary is in `keys`.
         if let Some(role) = self.list_new_roles(&keys).pop()
             && !is_uncertain
             && timers.elapsed(self.timer(Timer::NewRole)) > longest_check_period(self.report)
@@ -203,8 +206,9 @@ impl Watched<'_> {
         let is_overdue = !is_shared && timers.elapsed(self.timer(Timer::Lost)) >= LOSS_LIMIT;
         if instance.health != Health::Failed {
             if timers.elapsed(self.timer(Timer::Recovered)) >= LOSS_LIMIT {
-                // The service has recovered. Stop the outage timer now, so that a failure of
-                // another service at the next tick is timed from zero.
+                // The service has recovered. Stop the outage timer now, because it is shared by all
+                // services that this rollout monitors on the host. If another service fails at the
+                // next tick, its outage must be timed from zero.
                 timers.stop(&self.timer(Timer::Lost));
                 return Some(observing);
             }
@@ -225,8 +229,8 @@ impl Watched<'_> {
     /// Checks whether the instance `lost` stopped because its host was promoted, for example from
     /// replica to primary. If so, returns the key of the host's new service.
     ///
-    /// While a promotion is still possible, resets `Timer::Lost`, so that the stop does not count
-    /// as a failure yet.
+    /// While a promotion is still possible, the stop must not count as a failure. So this method
+    /// also resets `Timer::Lost`, which measures how long the instance has been down.
     fn follow_promotion(&self, keys: &[String], lost: &str, timers: &mut Timers) -> Option<String> {
         let new_role = self
             .list_new_roles(keys)

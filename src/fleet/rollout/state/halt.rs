@@ -40,7 +40,6 @@ pub(crate) struct Halt {
     pub(crate) is_of_file: bool,
 }
 
-/// The kind of failure that caused a halt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum HaltKind {

@@ -199,7 +199,9 @@ impl FleetState {
         }
     }
 
-    /// Adjusts the records after a restore from backup, since hosts may have applied changes that the backup lacks.
+    /// Updates the records after a restore from backup. Requires every host in a rollout to report
+    /// its state again, because it may have applied changes that the backup lacks.
+    ///
     /// The arguments are the index and revision at which the restored keyspaces resume.
     pub(crate) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
         for (group, mut rollout) in self.rollouts.clone() {

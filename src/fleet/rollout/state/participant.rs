@@ -63,7 +63,8 @@ pub(crate) struct Participant {
     pub(crate) rollback_index: u64,
     /// The number of times that the host has retried the values in `view` after failing to apply them.
     pub(crate) retries: u8,
-    /// The state of monitoring the host's services for failures after its turn.
+    /// The progress of the health monitoring that follows the host's turn. The monitoring detects
+    /// failures of the host's services.
     pub(crate) watch: Option<Watch>,
     /// The keys of the service instances that have gone down since the host began its current
     /// change. The hook's command has probably restarted them.
@@ -359,7 +360,6 @@ impl ParticipantState {
 }
 
 impl Participant {
-    /// Returns whether the hook is running a command in a turn.
     pub(crate) fn is_running(&self) -> bool {
         self.is_changing() && self.has_turn()
     }
@@ -425,10 +425,12 @@ impl Participant {
             .is_some_and(|allowed| allowed.is_like(view))
     }
 
-    /// Ends the host's turn, and sets its state to `Waiting`. If the host has already failed with
-    /// the values in `view`, it stays in a failed state instead.
+    /// Records that the host is waiting to apply `view`, a version of the keys, and ends any turn
+    /// that the host still holds. If the host has already failed with the same values, it stays in
+    /// a failed state instead.
     ///
-    /// Call this only if the host reports no unfinished change.
+    /// Call this only if the host reports no unfinished change, because this function may record a
+    /// failed change as rolled back.
     pub(crate) fn wait(&mut self, view: &View) {
         self.end_turn();
 
@@ -438,8 +440,9 @@ impl Participant {
             && self.is_broken()
             && !self.hook.is_new
         {
-            // The host is recorded as broken, but reports no unfinished change. Assume that it has
-            // rolled back, and that the report of the rollback was lost.
+            // According to this record, the host has not yet rolled back its failed change. But the
+            // host reports no unfinished change, so assume that it has rolled back, and that its
+            // report of the rollback was lost.
             self.state = ParticipantState::RolledBack { failure };
         }
     }
@@ -450,9 +453,11 @@ impl Participant {
         self.has_failed_after(self.began_at, key, instance)
     }
 
-    /// Returns whether `instance` started failing after the Unix time `time`. Always false if the
-    /// hook does not affect the instance, or if the host gave it up in a promotion, such as from
-    /// replica to primary.
+    /// Returns whether `instance` started failing after the Unix time `time`.
+    ///
+    /// Always returns false if the hook does not affect the instance, or if a promotion explains
+    /// the failure. For example, a database that is promoted to primary is expected to fail its
+    /// health check as a replica.
     pub(crate) fn has_failed_after(
         &self,
         time: u64,
@@ -559,8 +564,8 @@ impl Participant {
     /// Revokes the host's turn.
     ///
     /// After a restore from backup, a host that has not reported yet (`Unconfirmed`) is assumed to
-    /// hold a turn. That host returns to the state that the backup recorded, except that `Applied`
-    /// becomes `Waiting`.
+    /// hold a turn. Revoking that turn returns the host to the state that the backup recorded,
+    /// except that `Applied` becomes `Waiting`.
     pub(crate) fn end_turn(&mut self) {
         if let ParticipantState::Changing { turn }
         | ParticipantState::RollingBack { turn, .. }

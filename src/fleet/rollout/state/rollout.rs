@@ -32,8 +32,9 @@ pub(crate) struct Rollout {
     /// The first case in which a healthy host failed with a version from `known_good`. If a second
     /// host fails with the same values, the rollout halts.
     pub(crate) recovery_failure: Option<RecoveryFailure>,
-    /// The digests of rendered files that are known to work, newest first. Files count as working
-    /// once a host has applied them and stayed healthy for the hook's `healthy-for` period.
+    /// The digests of the rendered files and hook settings ([`View::content`]) with which a host
+    /// has stayed healthy for the hook's `healthy-for` period, newest first. Hosts with the same
+    /// digest may skip that period, unless the hook sets `healthy-for` explicitly.
     pub(crate) proven_files: Vec<String>,
     /// The revision of the rollout records at which hosts were last asked to confirm that they are
     /// up to date. To do so, each host rereads its hook file and keys.
@@ -79,9 +80,11 @@ pub(crate) struct Pause {
 /// An undo of a key change, which hosts may apply even though the rollout is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PausedUndo {
-    /// The threshold for applying the undo during the pause: a host must already have applied a
-    /// higher index. Any other host would also pick up changes that the pause is meant to hold
-    /// back.
+    /// The index just before the undone change or, if later changes are still in effect, just
+    /// before the newest of them.
+    ///
+    /// A host must already have applied a higher index to get the undo during the pause. This keeps
+    /// hosts from picking up paused changes along with the undo.
     pub(crate) applied_after: u64,
     /// The keyspace's index just before the undo.
     pub(crate) since: u64,
@@ -147,11 +150,11 @@ impl Rollout {
         self.known_good.iter().any(|good| good.has_values_of(view))
     }
 
-    /// Returns whether the change that `participant` wants to apply has already succeeded on some
-    /// host.
+    /// Returns whether some host has already succeeded with the change that `participant` wants to
+    /// apply. Until then, only one healthy host at a time may try the change.
     ///
-    /// The successful change must have had the values in `view`. If the participant's hook file or
-    /// templates may have been edited, the successful change must have included an edit too.
+    /// That host must have applied the values in `view`. If the participant's hook file or
+    /// templates may have been edited, that host must have applied an edit too.
     pub(crate) fn has_tried(&self, participant: &Participant, view: &View) -> bool {
         let RolloutState::Rolling { passed, is_edit } = &self.state else {
             return false;
@@ -172,9 +175,11 @@ impl Rollout {
         }
     }
 
-    /// Moves the rollout to `Rolling`, in which up to `at-once` hosts may proceed. Called when a
-    /// host has applied the key version `passed` and all its services are up. Does nothing during a
-    /// halt.
+    /// Moves the rollout to `Rolling`, in which up to `at-once` hosts may take turns at the same
+    /// time. Does nothing during a halt.
+    ///
+    /// Called once a host has shown that `passed`, a version of the keys, works: the host has
+    /// applied it, and all of the host's services are up.
     pub(crate) fn widen(&mut self, passed: &View, is_edit: bool) {
         if self.active_halt().is_none() {
             self.state = RolloutState::Rolling {

@@ -67,8 +67,9 @@ fn find_succeeded<'a>(
                 participant.applied_index < Some(good.index) && !participant.has_passed_with(good)
             });
 
-        // Ignore a hook that cannot run, but only if no change is in progress. During a change,
-        // wait for the hook to succeed, because it may just be restarting.
+        // Skip a hook that cannot run, so that the keys can count as successful without it. Do not
+        // skip it while a change is in progress, because the hook may just be restarting, and may
+        // yet try that change.
         let is_unable = !has_open_change && hook.find_inability(participant, 0).is_some();
         let fault = find_service_fault(fleet.state, host, participant);
 
@@ -88,9 +89,9 @@ fn find_succeeded<'a>(
         passed.push(participant.passed.as_ref()?);
     }
 
-    // Return the oldest version of the keys in `passed`, because every host has reached at least
-    // that version. If all versions have the same values, they are equivalent, so return the
-    // newest.
+    // `passed` holds the version of the keys that last succeeded on each host. If all of them have
+    // the same values, they are equivalent, so return the newest. If not, return the oldest,
+    // because every host has reached at least that version.
     let newest = passed.iter().max_by_key(|view| view.index)?;
     if passed.iter().all(|view| view.has_values_of(newest)) {
         return Some(newest);

@@ -138,7 +138,8 @@ impl<'a> KnownHook<'a> {
     }
 
     /// Returns the status of the host's `hooks-from` loader, which reads hook definitions from
-    /// keys. Returns `None` if `self` stands for an ordinary hook instead of the loader.
+    /// keys. The loader's progress is tracked as if it were a hook named `SOURCE_NAME`. Returns
+    /// `None` if `self` is an ordinary hook.
     fn loading_source(&self) -> Option<&'a HookSource> {
         if self.group.hook != SOURCE_NAME || self.reported.is_some() {
             return None;
@@ -332,8 +333,9 @@ impl<'a> KnownHook<'a> {
     pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
         let (_, participant) = self.registered?;
 
-        // Also consider a host that was granted a later turn but did not use it, because that host
-        // still has the files from this change.
+        // Continue only if the host still has the files from this change. That is so if its latest
+        // turn applied the change (`has_passed_turn`). It is also so if the host applied the change
+        // earlier, and then gave back another turn unused (`has_returned_turn`).
         let has_passed_turn = participant.applied_index >= Some(participant.began_index);
         let has_returned_turn = !has_passed_turn
             && participant.state.phase() == Phase::Waiting

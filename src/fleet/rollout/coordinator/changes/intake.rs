@@ -148,7 +148,7 @@ fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChan
 }
 
 /// Evicts change records until at most `WRITES_MAX` remain for ordinary writes, and `APPLIES_MAX`
-/// for other changes. Finished changes are evicted first, starting with the oldest.
+/// for applies and undos. Finished changes are evicted first, starting with the oldest.
 fn drop_old_records(state: &mut FleetState) {
     for (is_write, limit) in [(true, WRITES_MAX), (false, APPLIES_MAX)] {
         let mut records: Vec<(bool, u64)> = state

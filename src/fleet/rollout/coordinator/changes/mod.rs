@@ -79,9 +79,11 @@ pub(super) fn observe(
         }
     }
 
-    // A change may have just finished, so record which version of the keys has now succeeded on all
-    // hosts. Do it before the next change starts, because hooks that cannot run are left out of
-    // "all hosts" only while no change is in progress.
+    // A change may have just finished, so update each rollout's baseline: the last version of the
+    // keys that succeeded on all hosts.
+    //
+    // Do this before the next change starts. Between changes, the update ignores a hook that is
+    // unable to run. During a change, that hook would hold the baseline back.
     if evidence.has_fresh_reports && state.changes != before.changes {
         baseline::advance(state, observed.hook_reports);
     }

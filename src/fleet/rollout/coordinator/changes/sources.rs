@@ -27,7 +27,7 @@ impl<'a> FleetHooks<'a> {
     ///
     /// - `is_selected` chooses which prefixes and definitions to include.
     /// - `find_since` returns the store index just before the last change to a prefix or
-    ///   definition.
+    ///   definition. A host must get past that index to be up to date.
     pub(crate) fn rate_sources(
         self,
         is_selected: impl Fn(&KeyScope) -> bool,

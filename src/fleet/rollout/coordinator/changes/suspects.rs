@@ -39,7 +39,6 @@ pub(super) struct Inquiry {
     added_after: Option<u64>,
 }
 
-/// Lists the possible causes of the active halt of a rollout.
 pub(crate) fn list_halt_suspects(
     fleet: FleetHooks<'_>,
     history: &dyn ChangeHistory,
@@ -83,9 +82,10 @@ impl<'a> Incident<'a> {
             rollout.succeeded_index()
         };
 
-        // For a hook that is stored in a key, prefer the index of the host's latest failure. The
-        // halt's index can be out of date: if the hook was removed and added again, the halt still
-        // has the index from before the removal.
+        // Find the index of the keys with which the hook failed. This is normally the halt's index.
+        // But if a hook that is stored in a key was removed and added again, the halt's index
+        // predates the removal. For hooks stored in keys, therefore prefer the index of the host's
+        // latest failure.
         let mut index = halt.view.index;
         if let Some((_, participant)) = hook.registered
             && hook.hook_key().is_some()
@@ -257,9 +257,11 @@ impl<'a> Incident<'a> {
             return false;
         };
 
-        // Also treat the hook as new if it has no recorded success (`baseline` is 0). This happens
-        // to an existing hook in two cases: an edit has replaced its first watched key, or has
-        // fixed a definition that was rejected.
+        // Also treat the hook as new if it has no recorded success (`baseline` is 0). An edit of an
+        // existing hook can cause that in two ways:
+        //
+        // - The edit replaces the first watched key, which moves the hook to another rollout.
+        // - The edit fixes a definition that was rejected.
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }

@@ -31,8 +31,11 @@ pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>) {
     change.covered = all_covered;
 }
 
-/// Returns the highest store index, up to `since`, at which applying the keys is known to have
-/// failed. Considers both the hook's own failures and the failure that halted its rollout.
+/// Checks whether the hook was already failing before a change. `since` is the store index just
+/// before that change.
+///
+/// Returns the highest index, up to `since`, at which applying the keys is known to have failed.
+/// Considers both the hook's own failures and the failure that halted its rollout.
 fn find_earlier_failure(hook: &KnownHook<'_>, since: u64) -> Option<u64> {
     let mut indices = Vec::new();
 

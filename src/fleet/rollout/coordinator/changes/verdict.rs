@@ -25,9 +25,11 @@ const RETRY_GRACE: Duration = Duration::from_secs(3);
 /// for a restart or a reconnection.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
-/// The maximum time for which a key change's outcome waits for hosts that send no reports, or whose
-/// services are not yet healthy. It is long enough for a failed service to halt the rollout first,
-/// so that the outcome shows the halt.
+/// The maximum time that the coordinator waits for stalled hosts before it decides a key change's
+/// outcome. A host is stalled if it sends no reports, or if its services are not yet healthy.
+///
+/// The limit is long enough for a failed service to halt the rollout first, so that the outcome
+/// shows the halt.
 const STALL_LIMIT: Duration = Duration::from_secs(120);
 
 /// The inputs for deciding the outcome of a key change that hooks are still applying.
@@ -146,9 +148,10 @@ impl<'a> Judge<'a> {
             };
         };
 
-        // A later change has superseded this one. If this change is still the only suspected cause
-        // of a failure, its bad values were not overwritten. Report it as failed then, unless the
-        // later change has reverted one of its keys.
+        // A later change has overwritten some or all of this change's keys, so this change normally
+        // ends as superseded. But if it is still the only suspected cause of a failure, its bad
+        // values were not among those overwritten. Report it as failed then, unless the later
+        // change has reverted one of its keys.
         if !later.is_reversal && self.is_sole_suspect(findings) {
             return self.describe_failure(results, findings);
         }

@@ -11,7 +11,6 @@ use crate::fleet::rollout::coordinator::observations::Evidence;
 use crate::fleet::rollout::state::{FleetState, Health, Participant, Priority, Ticket};
 use crate::fleet::rollout::{Group, ListedBlocker, Obstacle, OutCause, Verdict};
 
-/// The coordinator's verdict on a request, with its explanation.
 pub(crate) struct Answer {
     pub(crate) verdict: Verdict,
     /// The reason why the requester must wait or, if the request was accepted, a warning.
@@ -37,8 +36,9 @@ impl Answer {
     }
 }
 
-/// Decides whether the queued turn or reboot `id` may begin. If so, also updates the queue entries
-/// of the earlier requests that it overtakes.
+/// Decides whether the queued turn or reboot `id` may begin. If it overtakes earlier requests,
+/// records that in their queue entries, because a request may be overtaken only a limited number of
+/// times.
 ///
 /// `is_overdue` means that the requester has waited too long for a host ahead of it, and may skip
 /// that host.
@@ -63,13 +63,13 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
 
     for ((host, group), is_ready) in queue.list_overtaken(id) {
         update_ticket(state, host, group, |ticket| match absent {
-            // Drop this earlier request. Its host was free to begin, but did not do so before the
-            // current requester timed out waiting for that host.
+            // The requester has timed out waiting for a host ahead of it in the queue. Drop this
+            // earlier request, because its host was free to begin and did not.
             Some(_) if is_ready => None,
-            // Keep this earlier request, because it is blocked, so its host had no chance to begin.
+            // Keep this earlier request. It is blocked, so its host had no chance to begin.
             //
-            // Reset its `overtaken` count, so that later requests need not wait for it. They could
-            // wait forever if it is blocked by a dead host.
+            // Reset its `overtaken` count, because at `OVERTAKEN_MAX` later requests would have to
+            // wait for it. They could wait forever if it is blocked by a dead host.
             Some(_) => Some(Ticket::new(ticket.number)),
             None => Some(Ticket {
                 overtaken: ticket.overtaken.saturating_add(1).min(OVERTAKEN_MAX),
@@ -98,8 +98,9 @@ fn skip_absent_host(
     granted: WaiterId<'_>,
     absent: &str,
 ) {
-    // Suspend the turn requests that were waiting for `absent` to go first, because those hosts may
-    // be down too. A host that is alive repeats its request, and keeps its place in the queue.
+    // The hosts that were waiting behind `absent` may be down too. Suspend their turn requests, so
+    // that other hosts can pass them without waiting. A host that is alive ends the suspension by
+    // repeating its request, and keeps its place in the queue.
     for (&(host, group), verdict) in &queue.verdicts {
         let is_behind = matches!(verdict, Some(Blocker::Obstacle(Obstacle::Precedence { host })) if host == absent);
         if is_behind && group.is_some() {
@@ -215,11 +216,12 @@ impl<'a> Queue<'a> {
             .collect()
     }
 
-    /// Lists the competing requests that `id` would overtake in the queue. Each is paired with
-    /// `true` if it is ready to begin, or `false` if it is blocked.
+    /// Lists the earlier, competing requests that would be overtaken if the request `id` were
+    /// granted now. The caller uses the list to limit how often a request is overtaken. Each
+    /// request is paired with `true` if it is ready to begin, or `false` if it is blocked.
     ///
-    /// A blocked request is listed only if it is the first of its rollout and is blocked only
-    /// temporarily.
+    /// A blocked request is listed only if it is the first of its rollout, and its blocker will
+    /// clear by itself.
     fn list_overtaken(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
         let Some(granted) = self
             .waiters

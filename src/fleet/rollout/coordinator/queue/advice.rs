@@ -87,10 +87,11 @@ impl Queue<'_> {
         }
     }
 
-    /// Returns a second blocker for request `id` if both of these conditions hold:
+    /// Returns a longer-lasting blocker to report instead of `blocker`, if both of these conditions
+    /// hold:
     ///
-    /// - The request is waiting for the turn of a host that keeps failing.
-    /// - Granting the request would take down a service's last healthy instance.
+    /// - The request `id` is waiting for a host that keeps failing to finish its turn.
+    /// - The request is also blocked because it would take down a service's last healthy instance.
     ///
     /// Without this check, two failing hosts could take turns forever, and the wait would never be
     /// reported as stuck.

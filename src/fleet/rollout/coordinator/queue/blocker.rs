@@ -10,9 +10,9 @@ use crate::fleet::rollout::{ListedBlocker, Obstacle, OutCause};
 pub(super) enum Blocker {
     /// A reason that older clients also understand, such as a halt or another host's turn.
     Obstacle(Obstacle),
-    /// The waiting host has the last healthy instance of `service`. `host` names another host,
-    /// whose instance is unavailable. `cause` is set if a turn, drain or reboot has made that
-    /// instance unavailable.
+    /// The waiting host has the last healthy instance of `service`, and so must not go down. The
+    /// remaining fields describe an unavailable instance on another host. `cause` is set if a turn,
+    /// drain or reboot has made that instance unavailable.
     LastInstance {
         service: String,
         host: String,

@@ -119,12 +119,10 @@ impl<'a> Disruption<'a> {
             .is_none_or(|hook| hook.participant.hook.affects(key, instance))
     }
 
-    /// Returns the `services` setting of the hook that causes the disruption, if any.
     pub(super) fn named_services(&self) -> Option<&'a [String]> {
         self.hook?.participant.hook.services.as_deref()
     }
 
-    /// Converts the disruption to the [`OutCause`] that the API reports.
     pub(super) fn cause(&self) -> OutCause {
         let hook = self
             .group()

@@ -41,9 +41,9 @@ impl<'a> Safety<'a> {
             .or_insert_with(find_loss)
             .clone()?;
 
-        // A service is down, or may be down, on an updated host. Still let the requesting host
-        // return to known-good values, unless those are the values that the updated host has
-        // applied.
+        // A service is down, or may be down, on a host that has applied the change. This normally
+        // blocks further turns. Make an exception for a host that wants to return to known-good
+        // values, unless the failing host runs those same values.
         let wanted = participant.wanted()?;
         let is_undo = rollout.is_known_good(wanted)
             && !rollout
@@ -70,8 +70,10 @@ impl<'a> Safety<'a> {
         let wants_other_values = !participant.has_passed_with(wanted);
 
         rollout.others(planned.host).find_map(|(host, updated)| {
-            // Check whether the other host has the same change. For a key change, compare only the values, because they may
-            // render differently on each host. For a local edit, compare the rendered files too.
+            // Check whether the other host has applied the change that this host wants. If the keys
+            // have changed, compare only their values, because they may render differently on each
+            // host. If they have not, as after a local edit, compare the rendered files and hook
+            // settings too.
             let passed = updated.passed.as_ref()?;
             let has_change =
                 passed.is_like(wanted) || wants_other_values && passed.has_values_of(wanted);

@@ -171,8 +171,9 @@ impl<'a> Queue<'a> {
     /// If `waiter` may begin and would take its host out of service now, adds it to `plan`, so that
     /// later requests count that host as out of service.
     fn schedule<'q>(&self, waiter: &'q Waiter<'a>, plan: &mut Plan<'a, 'q>) -> Option<Blocker> {
-        // A queued reboot cannot get the reboot lock while another host is rebooting. In that case,
-        // do not count the waiting host as out of service.
+        // A request that may begin normally makes its host count as out of service
+        // (`reserves_capacity`). Exempt a queued reboot while another host is rebooting, because
+        // the queued reboot cannot get the reboot lock yet.
         let is_reboot = |other: &Disruption<'_>| {
             other.is_trusted
                 && matches!(
@@ -232,8 +233,9 @@ impl<'a> Queue<'a> {
             return Some(blocked.planned.host);
         }
 
-        // Do not make `waiter` yield to other hosts if it is already out of service. Those hosts
-        // may be waiting for it to come back.
+        // A request that has been overtaken too often (`plan.starving`) normally goes before
+        // `waiter`. Skip that rule if the waiter's host is already out of service, because the
+        // request may be waiting for that host to come back.
         let is_out = self.disruptions.iter().any(|own| {
             own.host == waiter.planned.host
                 && (own.is_return() || own.kind == DisruptionKind::Broken)

@@ -123,8 +123,10 @@ impl<'a> Safety<'a> {
     }
 
     /// Returns whether the host of `other` is waiting for a service that the turn `planned` would
-    /// repair. If so, `other` must not count towards the `at-once` limit, or the two hosts would
-    /// deadlock.
+    /// repair.
+    ///
+    /// A disruption such as `other` normally counts towards the `at-once` limit, and so can delay
+    /// `planned`. In this case it must not count, or each host would wait for the other forever.
     fn awaits_repair(&self, other: &Disruption<'a>, planned: &Disruption<'a>) -> bool {
         let list_waiting = || {
             self.state
@@ -190,8 +192,9 @@ impl<'a> Safety<'a> {
             return None;
         }
 
-        // If this host is returning from a drain, ignore other returning hosts. Two returning hosts
-        // could otherwise wait for each other forever.
+        // After a drain, a host counts as out of service until its services are back. If this host
+        // is in that state, do not count other hosts in the same state. Two of them could otherwise
+        // wait for each other forever.
         let is_returning = own.iter().any(Disruption::is_return);
         let mut hosts = BTreeSet::new();
         others
@@ -241,8 +244,9 @@ impl<'a> Safety<'a> {
         disruption.hook.is_some() && self.state.rollouts.values().any(has_both)
     }
 
-    /// Returns whether the failed hook `broken` may have caused an undetected outage of a service
-    /// that `waiter` would also disrupt. Outages go undetected for services without an announcer.
+    /// Returns whether the failed hook `broken` may have taken down a service that `waiter` would
+    /// also disrupt, without the cluster noticing. That can happen if the service has no announcer.
+    /// The caller then counts the failed host towards the `at-once` limit.
     fn may_hide_outage(&self, broken: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
         if broken.is_in_rollout_of(&waiter.planned) {
             return broken
@@ -288,8 +292,9 @@ impl<'a> Safety<'a> {
                     return None;
                 }
 
-                // Find the instance of this service that is likely to recover first, to tell the
-                // operator which instance this host is waiting for.
+                // No other instance can take over, so find the one that is likely to recover first.
+                // The returned blocker names its host, to tell the operator what this host is
+                // waiting for.
                 let peers = self
                     .list_peers(planned, service)
                     .filter(|peer| peer.instance.health.is_remembered());
@@ -339,11 +344,13 @@ impl<'a> Safety<'a> {
             return None;
         }
 
-        // Also check the instances that this turn has already withdrawn. If a load balancer's hook
-        // has failed on an empty backend list, the load balancer may still route to them.
+        // Also check the instances that this turn has already withdrawn. If their withdrawal
+        // emptied a load balancer's backend list, its hook may have failed, and left the old
+        // backends in use.
         //
-        // Do so only if the service has another healthy instance. Without one, the backend list
-        // stays empty until this turn ends, so waiting for that hook to recover would deadlock.
+        // Skip a withdrawn instance if its service has no other healthy instance now. The backend
+        // list then stays empty until this turn ends, so waiting for the load balancer's hook to
+        // recover would deadlock.
         let is_in_turn = planned
             .hook
             .is_some_and(|hook| hook.participant.has_turn() && !hook.participant.is_broken());
@@ -367,12 +374,12 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns a blocker while it is unknown whether an affected service is redundant. Two
-    /// announced instances may really run side by side, or one may just have taken over from the
-    /// other.
+    /// Returns a blocker if `waiter` would disrupt a service, and it is still unknown whether that
+    /// service is redundant. Two announced instances do not prove redundancy, because one may be a
+    /// former primary that has not noticed its demotion.
     ///
-    /// The turn must wait until health checks show which is true. Before then, an instance that the
-    /// turn breaks could be mistaken for one that has failed over.
+    /// The turn must wait until health checks show whether both instances work at the same time. If
+    /// the turn broke an instance before then, the failure could be mistaken for a normal failover.
     fn check_redundancy(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
         let planned = &waiter.planned;
         let is_undecided = |instance: &ServiceInstance| {
@@ -431,8 +438,9 @@ impl<'a> Safety<'a> {
                     .any(|other| self.takes_out(other, &peer, planned))
         };
 
-        // Accept an announced key even if it belongs to no known host, because programs other than
-        // oxetcd may announce instances too.
+        // Require each known peer that announces the key to be usable. A key that belongs to no
+        // known host passes this test on purpose, because programs other than oxetcd may announce
+        // instances too.
         let is_substitute = |other: &&String| {
             let goes_down_too = self
                 .state
@@ -458,11 +466,13 @@ impl<'a> Safety<'a> {
     }
 
     /// Returns whether the service key `key` appears to come from another host that is still being
-    /// set up. This requires that:
+    /// set up. Such an instance is not relied on to take over traffic during `planned`.
+    ///
+    /// All of these conditions must hold:
     ///
     /// - A segment of the key is that host's name.
     /// - The host is running a hook for the first time.
-    /// - The host has not reported the key yet.
+    /// - The host has not listed the key in its status report yet.
     fn precedes_first_report(&self, key: &str, planned: &Disruption<'a>) -> bool {
         key.split('/')
             .filter(|host| *host != planned.host && self.state.instance(host, key).is_none())
@@ -498,11 +508,12 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Count `peer` as available if its host is itself waiting for the host of `planned`. The
-        // two hosts would otherwise deadlock.
+        // The hook behind `disruption` may only be waiting for a turn. Count `peer` as available if
+        // that hook has to wait for the host of `planned`, because the two hosts would otherwise
+        // wait for each other forever.
         //
-        // If a change has failed on the host of `planned`, always let that host go first, because
-        // it may retry its rollback at any time.
+        // The host of `planned` always goes first if it has a failed change that is not rolled back
+        // yet, because it may retry the rollback at any time.
         let is_waiting = disruption
             .hook
             .is_some_and(|hook| hook.participant.request.is_some())
@@ -515,10 +526,12 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Count `peer` as unavailable if the disruption affects it. This includes a failed hook
-        // (`Broken`), which may retry its rollback at any time. But a failed hook counts only if it
-        // is in the same rollout as `planned`, names its services, or has already taken `peer`
-        // down.
+        // Count `peer` as unavailable if the disruption affects it. A failed hook (`Broken`) is a
+        // disruption too, because it may retry its rollback at any time.
+        //
+        // A hook without a `services` setting is normally assumed to affect every service on its
+        // host. For a failed hook, assume this only if it is in the same rollout as `planned`, or
+        // has already taken `peer` down.
         let has_disrupted_peer = disruption
             .hook
             .is_some_and(|hook| hook.participant.disrupted.contains(peer.key));
@@ -561,9 +574,11 @@ impl<'a> Safety<'a> {
     }
 }
 
-/// Returns whether the service instance `member` counts as a peer of the instances that `planned`
-/// takes down. A peer must run on a different host. An instance known only from an unauthenticated
-/// source counts only if its host is in the rollout of `planned`.
+/// Returns whether the service instance `member` is a peer of the instances that `planned` takes
+/// down. If so, its health matters in deciding whether `planned` may begin.
+///
+/// A peer must run on a different host. If it is known only from an unauthenticated source, its
+/// host must also be in the rollout of `planned`.
 fn is_peer(member: &Member<'_>, planned: &Disruption<'_>) -> bool {
     let is_in_rollout = || {
         planned
@@ -586,9 +601,11 @@ fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blo
         return None;
     }
 
-    // Count the hosts with a turn against the `at-once` limit. If the requester's services are
-    // down, count only the hosts that are running a command or a rollback. The rest may be waiting
-    // for the requester to recover, so counting them could deadlock.
+    // Check whether as many hosts hold a turn as `at-once` allows.
+    //
+    // If the requester's services are already down, count only the hosts that are running a command
+    // or a rollback. The other hosts with a turn may be waiting for the requester to recover, so
+    // counting them could deadlock.
     let mut holders = others
         .iter()
         .filter(|other| other.is_in_rollout_of(planned) && other.holds_turn())

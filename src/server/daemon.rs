@@ -153,7 +153,6 @@ impl Service {
     }
 }
 
-/// A receiver of status updates from the running server or proxy.
 enum Observed {
     Server(watch::Receiver<Condition>),
     Proxy(watch::Receiver<Route>),
@@ -175,10 +174,11 @@ impl Observed {
     }
 
     /// Waits until the daemon's role or its certificate's expiry status differs from `known`.
-    /// Ignores changes of index and term.
+    /// Ignores changes of the index and the Raft term.
     ///
-    /// On a worker, this wakes only when the route to the members changes. The caller must
-    /// therefore check for an expired certificate periodically too.
+    /// A worker makes this comparison only when its route to the members changes, so it may not
+    /// notice that its certificate has expired. The caller must therefore also check for expiry
+    /// periodically.
     async fn changed(&mut self, known: &Status, tls: &Tls) {
         loop {
             self.wait_for_update().await;
@@ -207,7 +207,6 @@ fn warn_of_expiry(tls: &Tls) {
     }
 }
 
-/// Extends systemd's start timeout periodically, until the task is aborted.
 async fn extend_start() {
     loop {
         systemd::extend_start(START_EXTENSION);
@@ -491,7 +490,8 @@ impl<Read: Fn() -> Result<Action, ConfigError>> Reload<Read> {
     /// Logs the options that have changed since startup and need a restart. Logs "configuration reloaded" only if the
     /// certificate and secret files were reloaded too.
     fn report_changes(&self, config: &MemberConfig, are_files_reloaded: bool) {
-        // Leave the verbosity out of the comparison, because it alone can change without a restart.
+        // Leave the verbosity out of the comparison, because verbosity is the only option that can
+        // change without a restart.
         let without_verbosity = |config: &MemberConfig| {
             let mut config = config.clone();
             for key in [

@@ -9,7 +9,6 @@ use crate::consensus::{DriverInput, Handle, InputSender, Role};
 use crate::membership::Membership;
 use crate::util::tick::wait_for_tick;
 
-/// The reason that is reported when this member's store has diverged.
 const DAMAGE: &str = "the store differs from that of most members at the same index";
 
 /// The interval between checks of whether this member's store differs from the majority's.
@@ -26,10 +25,12 @@ pub(super) fn watch_for_damage(
     watching
 }
 
-/// Waits until this member's store differs from the majority's, and the other members have a quorum
-/// without this member. Returns a description of the damage.
+/// Waits until this member must be replaced, and returns a description of the damage. Two
+/// conditions must hold:
 ///
-/// The member keeps running until then, because a damaged voter is better than a lost quorum.
+/// - The member's store differs from the majority's.
+/// - The other members have a quorum without this member. Until they do, the member keeps running,
+///   because a damaged voter is better than a lost quorum.
 async fn wait_for_damage(handle: Handle, membership: Membership, inputs: InputSender) -> String {
     let mut last_reason = String::new();
     loop {

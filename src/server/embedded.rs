@@ -62,12 +62,10 @@ impl Embedded {
         Ok(embedded)
     }
 
-    /// Returns a handle for reading and writing the member's store.
     pub(crate) fn handle(&self) -> Handle {
         self.member.handle()
     }
 
-    /// Returns the handler of the client API.
     pub(crate) fn endpoint(&self) -> Endpoint {
         self.member.client_endpoint()
     }

@@ -63,7 +63,7 @@ pub(super) fn start(
     });
 }
 
-/// Returns the TLS connector for the members' client ports.
+/// Returns the TLS connector with which this standby forwards its clients' requests to the members.
 ///
 /// The connector presents a client certificate only if this standby requires certificates from all
 /// of its own clients. This keeps anonymous callers from acting under the standby's certificate.

@@ -118,8 +118,10 @@ impl ManagedTls {
 
     /// Waits until this member is up to date, and then warns about:
     ///
-    /// - Roles in `-roles-file` that the cluster lacks, or stores with different permissions.
-    /// - Roles whose permissions contain a `${host}` that is treated as literal text.
+    /// - Roles in `-roles-file` that the cluster lacks, or stores with different permissions. The
+    ///   cluster imports that file only once, so later edits have no effect.
+    /// - Roles with a permission in which `${host}` is treated as literal text, instead of
+    ///   expanding to the host's name.
     pub(super) async fn warn_of_roles(self, service: Arc<Service>) {
         let is_secured = || service.applied().store.is_secured();
         while !is_secured() || service.barrier().await.is_err() {

@@ -88,7 +88,6 @@ pub(super) struct Member {
     needed_index: Option<u64>,
 }
 
-/// A lifecycle event of a running member.
 pub(super) enum MemberEvent {
     /// The member has applied enough of the log to serve clients.
     Ready,
@@ -415,11 +414,12 @@ impl Member {
 
 /// Returns the credentials that this member accepts from joining hosts.
 ///
-/// The accepted discovery token is the one saved in the data directory, not the one in the current
-/// options. No token is accepted in two cases:
+/// A host can normally join by presenting the cluster's discovery token. That is the token saved in
+/// the data directory, not the one in the current options. An operator revokes it in either of two
+/// ways:
 ///
-/// - Managed TLS is on.
-/// - A peer secret is set, and `-discovery` is not.
+/// - By turning on managed TLS.
+/// - By setting a peer secret and removing `-discovery`.
 fn admission_policy(
     config: &MemberConfig,
     directory: &DataDir,
@@ -467,7 +467,6 @@ fn handlers(inbox: Inbox, disk: &RealDisk, handle: &Handle, answers: Answers) ->
     }
 }
 
-/// Creates an empty set of peer connections.
 fn peers(
     local: &Local,
     known: &Arc<KnownMembers>,
@@ -493,7 +492,6 @@ fn handle_presence(service: Arc<Service>) -> PresenceHandler {
     Arc::new(move |request| service.handle_presence(request))
 }
 
-/// Returns a callback that checks whether a member is the leader in a term, according to the local Raft status.
 fn is_leader(handle: Handle) -> IsLeader {
     Arc::new(move |id, term| {
         let status = handle.applied().raft_status;
@@ -501,7 +499,6 @@ fn is_leader(handle: Handle) -> IsLeader {
     })
 }
 
-/// Returns a callback that reads the leader from the local Raft status.
 fn current_leader(handle: Handle) -> CurrentLeader {
     Arc::new(move || handle.applied().raft_status.leader)
 }
@@ -539,8 +536,9 @@ fn describe(
     }
 }
 
-/// Returns the log index that must be applied before clients are served. This is normally the
-/// commit index, but a sole voter must apply its whole log.
+/// Returns the log index that must be applied before clients are served. This is normally the saved
+/// commit index. A sole voter must apply its whole log, because all its entries are committed even
+/// if the saved index lags behind.
 ///
 /// The result is at least 1, so that a member without data waits for the leader's snapshot.
 fn needed_index(prepared: &PreparedMember) -> u64 {

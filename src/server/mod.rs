@@ -60,7 +60,7 @@ pub use program::main;
 use standby::Standby;
 pub use tls::Tls;
 
-/// A running member or standby with its ports.
+/// A running daemon, which owns the listening ports and acts as either a member or a standby.
 pub struct Server {
     config: MemberConfig,
     client: Port,

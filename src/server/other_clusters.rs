@@ -85,8 +85,9 @@ impl OtherClusters {
         }
     }
 
-    /// Detects that a configured peer has founded a separate cluster. Runs only while this member's
-    /// own cluster is unused and has no other members.
+    /// Detects that this member and a configured peer have each founded a cluster, although they
+    /// should share one. Runs only while this member's cluster is unused and has no other members,
+    /// so that it can be given up without loss.
     ///
     /// Returns a failure if the peer's cluster has more members or, as a tiebreak, if the peer's
     /// address sorts before this member's. This member then stops, and joins the peer's cluster at
@@ -119,9 +120,9 @@ impl OtherClusters {
         None
     }
 
-    /// Lists the other hosts that are registered with the discovery token. Returns an empty list
-    /// unless this member was restored or recovered. In that case, the other hosts may have been
-    /// restored too, as separate clusters.
+    /// Lists the other hosts that are registered with the discovery token, so that the caller can
+    /// check whether they were restored as separate clusters. Returns an empty list unless this
+    /// member was itself restored or recovered.
     async fn list_registered(&self) -> Vec<Address> {
         if self.founding == Some(Founding::Forced)
             && let Ok(Some(tokens)) = super::tls::token_directory(&self.config)
@@ -190,8 +191,9 @@ impl OtherClusters {
             if self.may_yield()
                 && self.wait_for_state(address, PeerState::Member(caller.cluster)).await
                 && let Ok(DryRun::Accepted) = dry_run_join(&self.access, &self.spec, std::slice::from_ref(address)).await
-                // Check again that the store is unused, because a client may have written to it
-                // while the two requests above were in flight.
+                // Check again that the store holds no client data, because joining the other
+                // cluster would discard that data. A client may have written a key while the two
+                // requests above were in flight.
                 && self.may_yield()
             {
                 return Some(Failure::Other(format!(

@@ -68,7 +68,6 @@ pub(crate) enum PortError {
         flag: &'static str,
         error: io::Error,
     },
-    /// A bound socket cannot start listening.
     #[error("cannot listen on {at}: {error}")]
     Open {
         /// The socket's address, or else the name of the option that configures the socket, such as
@@ -157,7 +156,8 @@ impl Port {
         self
     }
 
-    /// Applies the options of etcd 3 to the client port.
+    /// Configures this port for clients, using the etcd 3 compatibility options, such as whether to
+    /// serve the v2 API.
     pub(super) fn for_clients(mut self, config: &MemberConfig) -> Self {
         let etcd3 = &config.etcd3;
         let hosts = &etcd3.host_whitelist;
@@ -187,15 +187,16 @@ impl Port {
         options.has_v3_version |= is_among(&self.v3_listeners);
         options.is_plain = self.protocols.tls.is_none() || is_among(&self.plain_listeners);
         if !options.is_plain {
-            // Do not check the `Host` header against the allowlist, because with TLS the server's
-            // certificate already limits which names clients can use.
+            // With TLS, skip the `Host` header allowlist, which protects against DNS rebinding. The
+            // server's certificate already limits which names clients can use.
             options.hosts = None;
         }
         options
     }
 
-    /// Adds the listeners of `-v3-addr` to a port that is not open yet, and returns the advertised URL. An address that
-    /// the port already serves gets no socket of its own.
+    /// Makes this port also serve the addresses of `-v3-addr`, and returns the URL to advertise for
+    /// them. Binds a new socket only for an address that the port's existing sockets do not cover.
+    /// The port must not be open yet.
     ///
     /// # Errors
     ///
@@ -275,7 +276,6 @@ impl Port {
         self.budget.clone()
     }
 
-    /// Adds a Unix socket that serves the same endpoint as the TCP listeners.
     pub(crate) fn with_socket(self, socket: Option<std::os::unix::net::UnixListener>) -> Self {
         Self { socket, ..self }
     }

@@ -117,8 +117,10 @@ pub(super) fn keep_statuses(
     }
 }
 
-/// The sender of a worker's status reports. Each poll of a member carries only the report's digest. The full report is sent
-/// when it changes, or when the member does not have it.
+/// The sender of a worker's status reports.
+///
+/// The worker polls a member regularly, and includes only a digest of its report in each poll. It
+/// sends the full report when the report changes, or when the member asks for it.
 pub(super) struct WorkerReports {
     reporter: Arc<Reporter>,
     /// The address of the last polled member, and the `HEARTBEAT_HEADER` of its response.

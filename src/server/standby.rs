@@ -95,7 +95,7 @@ impl Standby {
         self.leader.subscribe()
     }
 
-    /// Returns the request handler for the client port.
+    /// Returns the handler that serves the client port while this host is a standby.
     pub fn client_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Client, self.pages.clone())
     }

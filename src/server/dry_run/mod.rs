@@ -171,8 +171,9 @@ fn check_options(launch: &Launch, forecast: &mut Forecast) -> (Option<MemberConf
     (None, false)
 }
 
-/// Returns a configuration that names the data directory for the dry run to check. If etcd is
-/// running, uses the directory of that etcd process, even if `config` names a different one.
+/// Returns a configuration with the data directory that the dry run should check. If the etcd that
+/// oxetcd would take over is running, uses the directory of that process, even if `config` names a
+/// different one.
 fn choose_data(
     config: Option<MemberConfig>,
     is_whole: bool,

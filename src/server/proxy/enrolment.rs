@@ -82,10 +82,10 @@ struct Record {
     /// worker that has no current CA on record, as after restoring a backup from before a secret
     /// rotation. The worker presents these MACs to be accepted again.
     endorsements: BTreeSet<String>,
-    /// The id of the last join token used, to detect a new token.
+    /// The id of the last join token used, to detect that the worker was given a new token.
     ///
-    /// Only a new token resets `cas` to the token's CA. Doing so on every restart could bring back
-    /// a CA that the members have since retired.
+    /// A token names a CA for the worker to trust, and a new token resets `cas` to that CA.
+    /// Resetting `cas` on every restart could bring back a CA that the members have since retired.
     token: Option<ShortId>,
 }
 

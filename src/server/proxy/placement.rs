@@ -52,10 +52,10 @@ impl Placement {
         }
     }
 
-    /// Returns the member that this worker should switch to, or `None` if it already uses its
-    /// preferred member.
+    /// Returns this worker's preferred member, or `None` if the worker already uses it. Each worker
+    /// ranks the members differently, which spreads the workers over the cluster.
     ///
-    /// A worker that currently uses one of its configured `peers` only switches among those peers.
+    /// If the member in use is one of the configured `peers`, only those peers are candidates.
     pub(super) fn find_home(&self, in_use: &Polled, peers: &[Address]) -> Option<Address> {
         let is_peer = |address: &Address| peers.iter().any(|peer| peer.is_same_endpoint(address));
         let is_configured = is_peer(&in_use.address);

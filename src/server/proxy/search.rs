@@ -13,9 +13,9 @@ use crate::cluster::Address;
 use crate::membership::client::list_reasons;
 use crate::net::liveness::Freshness;
 
-/// The timeout for each further response in a search for a healthy member. It applies once an
-/// unhealthy member has responded, and keeps an unresponsive member from delaying the next health
-/// check.
+/// The timeout for each further response once a search for a healthy member has found an unhealthy
+/// one. It keeps an unresponsive member from prolonging the search, which would delay the next
+/// health check.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
 /// The lowest store index that identifies a cluster as recovered or restored, rather than newly
@@ -60,14 +60,17 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns whether any member of the cluster has responded.
+    /// Returns whether a member of the cluster has responded, but was unhealthy. A healthy member
+    /// would have ended the search.
     pub(super) fn has_reached_member(&self) -> bool {
         self.unhealthy.is_some()
     }
 
-    /// Polls `addresses` concurrently, and returns the first healthy member. If an address turns
-    /// out to be a peer port, also polls the client addresses that it returns. Each address is
-    /// polled at most once per search.
+    /// Polls `addresses` concurrently, and returns the first healthy member. Each address is polled
+    /// at most once per search.
+    ///
+    /// An address may turn out to be a peer port instead of a client port. A peer port responds
+    /// with the members' client addresses, which are then polled too.
     pub(super) async fn ask(&mut self, mut addresses: Vec<Address>) -> Option<Polled> {
         let poller = self.poller;
         let mut pending = FuturesUnordered::new();
@@ -110,12 +113,12 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Chooses a fallback when no healthy member was found. Prefers an unhealthy member of the
-    /// expected cluster. If there is none, and all responding members belong to one other cluster,
-    /// switches to that cluster.
+    /// Chooses the member that this worker uses when no healthy member of its own cluster was
+    /// found. Prefers an unhealthy member of that cluster. If there is none, and all responding
+    /// members belong to one other cluster, switches to the other cluster.
     ///
-    /// `is_pinned` means that this process has reached the expected cluster before. If so, the
-    /// process switches only to a recovered or restored cluster, never to an empty cluster that a
+    /// `is_pinned` means that the worker has reached its own cluster since it started. If so, it
+    /// switches only to a recovered or restored cluster, never to an empty cluster that a
     /// reinstalled host has founded.
     pub(super) async fn settle(mut self, is_pinned: bool) -> Result<Polled, NoRoute> {
         if let Some(member) = self.unhealthy {

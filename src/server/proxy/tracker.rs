@@ -76,9 +76,12 @@ pub(in crate::server) struct Tracker {
     placement: Placement,
     /// The last poll response from the member that currently receives the forwarded requests.
     last: Option<Polled>,
-    /// The time of the last check that found a healthy member, or at which a poll of the `-peers`
-    /// addresses was due. The next such poll is due `PEERS_INTERVAL` later. The wait is skipped if
-    /// the cluster has never been reached, or if all known members are gone.
+    /// The start of the current `PEERS_INTERVAL`, which rate-limits polls of the `-peers`
+    /// addresses. It is reset by each check that finds a healthy member, and whenever such a poll
+    /// is due.
+    ///
+    /// The limit does not apply if the cluster has never been reached, or if all known members are
+    /// gone.
     members_verified: Instant,
     /// The reason why enrolment failed. If set, it is reported as the cause when no member is
     /// usable.
@@ -173,8 +176,9 @@ impl Tracker {
                 continue;
             }
             if !was_pinned {
-                // Poll again at once, to send the first heartbeat. A heartbeat needs the cluster
-                // id, which may have been unknown until the poll above.
+                // The worker has just reached its cluster for the first time. A poll carries the
+                // worker's heartbeat only once the cluster id is known, so the first poll may have
+                // had none. Poll again at once to send it.
                 continue;
             }
 
@@ -244,8 +248,9 @@ impl Tracker {
         self.record(&route);
         self.publish(route, departure);
 
-        // Refresh the cached confirmation that the cluster has a quorum. Skip this for an unhealthy
-        // member, so that the cached confirmation expires.
+        // Cache the member's confirmation that the cluster has a quorum. The worker uses it to
+        // respond to the liveness checks of local programs. If the member is unhealthy, let the
+        // previous confirmation expire instead.
         if member.is_healthy() {
             self.upstream.quorum.send_replace(member.quorum);
         }
@@ -270,9 +275,11 @@ impl Tracker {
         self.upstream.set_route(new, departure);
     }
 
-    /// Switches this worker's forwarding back to its preferred member. Requests are paused during
-    /// the switch, so that none fails. Returns `None` if no switch is due, or if switching is not
-    /// possible now.
+    /// Switches this worker's forwarding back to its preferred member after a failover, so that the
+    /// workers stay evenly spread over the members. Requests are paused during the switch, so that
+    /// none fails.
+    ///
+    /// Returns `None` if no switch is due, or if switching is not possible now.
     async fn return_home(&mut self) -> Option<()> {
         if self.leader.is_some() {
             return None;
@@ -352,9 +359,11 @@ impl Tracker {
             return Ok(found);
         }
 
-        // Poll the current member once more before switching to another. Add a hard timeout,
-        // because `poll_healthy` keeps waiting as long as the member answers other requests, which
-        // it may do even without a quorum.
+        // Poll the current member once more before switching, because it may just have recovered
+        // from a stall or an election.
+        //
+        // Wrap the poll in a hard timeout. `poll_healthy` waits beyond its own limit while the
+        // member answers other requests, and a member can do that even without a quorum.
         let polling = poller.poll_healthy(in_use, Freshness::Recent, LAST_CHANCE);
         let recovered = timeout(LAST_CHANCE, polling).await.ok().flatten();
         Ok(recovered.unwrap_or(found))
@@ -392,9 +401,11 @@ impl Tracker {
             return Ok(member);
         }
 
-        // If any known member still exists, poll the configured peers only when `asks_peers` is
-        // set. Count a member with a stalled connection as existing, because polling it through the
-        // peers would only time out again.
+        // No known member is healthy, so try the `-peers` addresses next. That opens new
+        // connections, so it is rate-limited by `asks_peers` while any known member still exists.
+        //
+        // Count a member with a stalled connection as existing, because polling it through `-peers`
+        // would only time out again.
         let is_stalled = |member| self.upstream.dialer.is_stalled(member);
         let members_exist =
             search.has_reached_member() || poller.route.members.iter().any(is_stalled);

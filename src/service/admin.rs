@@ -23,8 +23,8 @@ impl Service {
         }
 
         if self.applied().store.hosts().is_managed {
-            // Wait until the local store is up to date, because a role's new v3 key ranges are
-            // computed from the ranges in that store.
+            // With managed TLS, a role's v2 path permissions are mirrored as v3 key ranges. The new
+            // ranges are computed from the local store, so wait until that store is up to date.
             self.barrier().await?;
         }
 
@@ -58,9 +58,11 @@ impl Service {
         Ok(created)
     }
 
-    /// Updates a role's v3 key ranges to match a change of the role's v2 path permissions. Uses
-    /// only commands that cluster version 4 supports. After a partial failure, repeating the
-    /// request completes the update.
+    /// Updates a role's v3 key ranges to match a change of the role's v2 path permissions. This is
+    /// needed below cluster version 5, where the store does not update both in one command.
+    ///
+    /// Each range is committed separately. After a partial failure, repeating the request completes
+    /// the update.
     async fn change_ranges(&self, change: &Change) -> Result<(), ServiceError> {
         let found = self.applied().store.find_range_changes(change);
         let (role, ranges) = found.unwrap_or_default();

@@ -57,9 +57,9 @@ impl Service {
                 cas: tls.cas().iter().map(P256Key::id).collect(),
             },
             replaces: None,
-            // Include `terms` whenever there is an expiry, even below cluster version 5, which does
-            // not support them. The cluster then refuses the change instead of enrolling a client
-            // that never expires.
+            // Only `terms` can carry an expiry, and it needs cluster version 5. If there is an
+            // expiry, include `terms` at any version. An older cluster then refuses the change,
+            // instead of enrolling a client that never expires.
             terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
                 time,
                 expiry,

@@ -35,7 +35,7 @@ pub(crate) enum DrainMode {
     /// The member waits briefly, and responds with an error if the drain is still blocked. This is
     /// the default.
     Wait,
-    /// The member responds with [`Verdict::Wait`] at once.
+    /// If the drain is blocked, the member responds with [`Verdict::Wait`] at once.
     Try,
     /// The host is drained without waiting, even if that takes a service down.
     Force,

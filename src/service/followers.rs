@@ -69,8 +69,9 @@ impl Service {
         // report can be lost.
         let _ = timeout(GATHER_TIMEOUT, reports.gather()).await;
 
-        // Wait for the index at which the key last changed, not for `query.index`. A hook's index
-        // advances only when its own keys change, so it might never reach `query.index`.
+        // Wait for the hooks to reach the index at which the key last changed. `query.index` may be
+        // higher, because of writes to unrelated keys. A hook's index advances only when its own
+        // keys change, so the hook might never reach `query.index`.
         let store = self.applied().store.clone();
         let changed_at = store.find_last_change(query.api, &query.key, query.index);
 
@@ -103,8 +104,9 @@ fn find_progress(
         let mut behind = list_followers(store, &sender, &heard.report, is_behind);
         behind.retain(|follower| follower.follows(store, query.api, &query.key));
 
-        // If the change is too old to be in the history, assume that the hooks which report being
-        // up to date have applied it.
+        // If the key's last change is no longer in the history, its index is unknown. The hooks
+        // were then compared with `query.index`, which they may never reach. So assume that a hook
+        // has applied the change if it reports being up to date.
         if changed_at.is_none() {
             behind.retain(|follower| !follower.is_idle);
         }
@@ -136,10 +138,10 @@ fn find_progress(
     }
 }
 
-/// Lists the hooks in `report` that watch announced keys and match `is_wanted`. Skips a hook in two
-/// cases:
+/// Lists the hooks in `report` that announcers must wait for, such as a load balancer's hook.
+/// Includes only hooks that match `is_wanted`, and skips a hook in two cases:
 ///
-/// - The report's `sender` may not read all of the hook's keys.
+/// - The report's `sender` lacks permission to read one of the hook's keys.
 /// - The hook is failing, and its host is drained.
 pub(super) fn list_followers(
     store: &Store,

@@ -73,12 +73,13 @@ pub(super) struct Registrar {
     epoch: watch::Sender<(u64, u64, bool, Vec<KeyId>)>,
 }
 
-/// The time of each host's last check-in, and the state of the rate limiters.
 #[derive(Default)]
 struct Activity {
     /// The time of each host's last check-in, indexed by the ID of the host's TLS key. Includes
-    /// check-ins that other members have relayed. A host without a known check-in gets an entry
-    /// when `is_silent` first asks about it.
+    /// check-ins that other members have relayed.
+    ///
+    /// If a host has no known check-in, `is_silent` inserts the current time, and measures the
+    /// host's silence from then.
     heard: BTreeMap<KeyId, Instant>,
     /// The time at which each rate limiter's token bucket will be full again. Each enrolled host
     /// has its own bucket, indexed by the ID of its TLS key. New enrolments share the bucket at
@@ -211,7 +212,6 @@ impl Activity {
 }
 
 impl Service {
-    /// Returns the enrolled hosts from this member's local store.
     pub(crate) fn hosts(&self) -> Hosts {
         self.applied().store.hosts().clone()
     }
@@ -249,8 +249,9 @@ impl Service {
         Ok((name.to_owned(), enrolment.clone()))
     }
 
-    /// Waits until `is_admitted` returns false, so that the caller can close a host's connection.
-    /// Calls `is_admitted` again whenever a host loses its rights or the peer secrets change.
+    /// Waits until a connected host loses its access, so that the caller can close the connection.
+    /// `is_admitted` tests whether the host still has access. It is called again whenever any host
+    /// loses its rights or the peer secrets change.
     pub(crate) async fn wait_for_withdrawal(&self, is_admitted: impl Fn(&Self) -> bool) {
         let Ok(registrar) = self.registrar() else {
             return;
@@ -259,9 +260,11 @@ impl Service {
         while is_admitted(self) && epoch.changed().await.is_ok() {}
     }
 
-    /// Wakes the callers of [`Service::wait_for_withdrawal`] whenever a host may have lost access:
-    /// its rights are removed, its TLS key expires, or the cluster's secrets change. Returns
-    /// immediately if managed TLS is off.
+    /// Wakes the callers of [`Service::wait_for_withdrawal`] whenever a host may have lost access,
+    /// so that they can close its connections. A host can lose access when its rights are removed,
+    /// its TLS key expires, or the cluster's secrets change.
+    ///
+    /// Returns immediately if managed TLS is off.
     pub(crate) async fn follow_withdrawals(self: Arc<Self>) {
         while let Ok(registrar) = self.registrar() {
             let hosts = self.hosts();
@@ -322,9 +325,10 @@ impl Service {
         let time_as_leader = self.find_time_as_leader();
         let now = Instant::now();
 
-        // Ignore the request unless this member is the leader. If a former leader recorded relayed
-        // check-ins, it would relay them again. The new leader would then record them as more
-        // recent than they are.
+        // Ignore the request unless this member is the leader. A follower relays the workers'
+        // check-ins that it has recorded, and the leader timestamps them on arrival. If a former
+        // leader recorded these check-ins, they would be relayed a second time and seem more recent
+        // than they are.
         if time_as_leader.is_zero() {
             return false;
         }
@@ -379,9 +383,9 @@ impl Service {
                 return self.enrol(application).await.map(|()| None);
             }
             Err(error) => {
-                // If the request is refused only because access control is disabled, still record
-                // that the host is alive. A host that seems to be gone could lose its name to
-                // another host.
+                // With managed TLS, a member refuses all enrolled hosts while access control is
+                // disabled. Still record that this host is alive, because a host that seems to be
+                // gone could lose its name to another host.
                 if matches!(error, HostError::Unprotected) {
                     self.registrar()?.note_check_in(*key);
                 }
@@ -451,8 +455,12 @@ impl Service {
         found
     }
 
-    /// Returns MACs of a host's TLS key ID, one for each peer secret. Each secret has its own CA.
-    /// By presenting a MAC later, the host proves that it has received the corresponding CA.
+    /// Returns the endorsements with which a host can later prove that it has received the current
+    /// CAs. The host needs them if its stored enrolment lists only obsolete CAs, for example after
+    /// a restore from backup.
+    ///
+    /// Each CA belongs to one peer secret. Its endorsement is a MAC of `key`, the ID of the host's
+    /// TLS key.
     pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {
         self.registrar()
             .map(|registrar| registrar.tls.endorse(key))
@@ -490,7 +498,8 @@ impl Service {
             expiry,
         } = self.verify_join_token(token.as_deref().unwrap_or_default())?;
 
-        // Wait for a read barrier, so that the host records are current and a deposed leader cannot proceed.
+        // Wait until this member has applied all committed entries, so that the host records are
+        // current. A deposed leader cannot get past this wait with stale records.
         self.barrier().await?;
 
         let holder = self

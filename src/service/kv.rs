@@ -42,16 +42,16 @@ impl Service {
         })
     }
 
-    /// Commits a write or a transaction. Removes from the result what the caller may not read.
+    /// Commits a write or a transaction. Removes from the result what the caller may not read. If
+    /// the change history tracks the command's key, calls `author` and records the author in the
+    /// log entry.
     ///
-    /// The command is authorized and proposed again if its log entry had no effect for either of
-    /// these reasons:
+    /// The store refuses the entry if either of these events happens before the entry is applied:
     ///
-    /// - The access rules changed in the meantime. The entry carries a hash of the rules to detect
-    ///   this.
-    /// - The history started tracking the command's key in the meantime.
+    /// - The access rules change. The entry carries a hash of the rules to detect this.
+    /// - The history starts tracking the key, so that the entry lacks a required author.
     ///
-    /// `author` is called only for keys that the history tracks.
+    /// This method then authorizes and proposes the command again.
     pub(crate) async fn write(
         &self,
         caller: &Principal,
@@ -71,10 +71,10 @@ impl Service {
             };
             let Some((check, redaction)) = permit else {
                 let rules = self.applied().store.access_hash();
-                // If the access rules have changed since the last attempt, return `RulesChanged`
-                // instead of a denial. The old rules may have required no login, so the request's
-                // credentials may have been ignored. `RulesChanged` makes the client resend the
-                // request.
+                // If the access rules have changed since this loop's previous attempt, the denial
+                // may be wrong. The old rules may have required no login, so the request's
+                // credentials may never have been checked. Return `RulesChanged` instead, so that
+                // the client resends the request and is authenticated under the new rules.
                 let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };

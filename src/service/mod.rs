@@ -91,7 +91,6 @@ pub(crate) struct Service {
     registrar: Option<hosts::Registrar>,
 }
 
-/// The failure of a client operation.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ServiceError {
     #[error("permission denied")]
@@ -129,9 +128,9 @@ impl Clock {
         let now = applied.now();
         let mut zero = applied.store.wall_clock_zero();
         if zero == WallTime::default() {
-            // Fall back to this host's wall clock if the store does not record when the cluster's
+            // Converting deadlines to wall time needs `zero`, the wall time at which the cluster's
             // clock read zero. A migrated store lacks that time until the leader has seen a key
-            // with a TTL.
+            // with a TTL. Until then, estimate it from this host's wall clock.
             let wall = crate::consensus::wall_clock().as_nanos();
             zero = WallTime::from_nanos(wall.saturating_sub(now.as_nanos()));
         }

@@ -12,11 +12,12 @@ use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, Rollou
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The longest that a daemon holding a turn must be silent before a new daemon with the same host
-/// name may proceed. This cap applies only to requests that take no service down.
+/// The longest that a turn's holder must be silent before a new daemon with the same host name may
+/// send a request that takes no service down.
 ///
-/// Without the cap, the holder must have been silent since the new daemon started. One delayed
-/// message from a dead holder could then block the new daemon indefinitely.
+/// The two daemons may run on cloned hosts. So the new daemon normally proceeds only if the holder
+/// has been silent for the new daemon's whole uptime. Without this cap, one delayed message from a
+/// dead holder could block the new daemon indefinitely.
 const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The allowance for clock skew and for delays in granting a rollout turn. A daemon counts as
@@ -44,7 +45,8 @@ impl Service {
         Some(peer_address(&member.peer_url).ok()?.host)
     }
 
-    /// Returns whether `name` belongs to a member or an enrolled host. An unauthenticated proxy cannot claim such a name.
+    /// Returns whether `name` belongs to a member or an enrolled host. An unauthenticated worker is
+    /// not allowed to use those names.
     pub(crate) fn is_proved_name(&self, name: &str) -> bool {
         self.is_member_name(name) || self.hosts().get(name).is_some()
     }
@@ -110,9 +112,9 @@ pub(super) async fn fence_copies(
 
     let uptime = host.instance.map_or(Duration::ZERO, |sender| sender.uptime);
     let required_silence = match condition {
-        // The sender has an unfinished change on disk. It is therefore most likely the host that
-        // holds the turn, with a restarted daemon, and not a second host with the same name. Wait
-        // only the minimum time before presuming that the old daemon has exited.
+        // Choose how long the daemon that holds the turn must be silent before it is presumed to
+        // have exited. Use the minimum if the sender has an unfinished change on disk. That sender
+        // is most likely the same host after a daemon restart, not a clone.
         Some(Condition::Unfinished) => Duration::ZERO,
         Some(Condition::Working) => uptime,
         Some(Condition::New) | None => uptime.min(HARMLESS_WAIT_MAX),
@@ -127,9 +129,9 @@ pub(super) async fn fence_copies(
         return Ok(Some(wait_for_namesake(name, &request.step)));
     }
 
-    // If cloned machines may share this host name, the sender could be a clone of the machine that
-    // holds the turn. In that case, accept only a request that continues or ends the change in
-    // progress.
+    // The daemon that held the turn has exited, so the sender is normally the same host with a
+    // restarted daemon. But if cloned machines may share this host name, the sender could be a
+    // clone. In that case, accept only a request that continues or ends the change in progress.
     let has_copies = reports
         .had_copy(name, holder)
         .unwrap_or_else(|| reports.is_contested(name) || predates_turn(store, group, name, uptime));
@@ -165,8 +167,11 @@ fn comes_from_turn(request: &Request) -> bool {
     }
 }
 
-/// Returns whether a daemon with this `uptime` was already running when the host `name` got its
-/// turn. Uses only replicated state, because host reports are lost if all members restart.
+/// Returns whether a daemon with this `uptime` was already running when another daemon got the turn
+/// of the host `name`. If so, the two ran at the same time, which suggests a cloned host rather
+/// than a restart.
+///
+/// Uses only replicated state, because host reports are lost if all members restart.
 fn predates_turn(store: &Store, group: &Group, name: &str, uptime: Duration) -> bool {
     let table = store.records().table();
     let Some(participant) = table.and_then(|table| table.state().participant(name, group)) else {

@@ -122,8 +122,9 @@ impl Survey<'_> {
             };
             hide_redundant_loads(&mut progress.hooks);
 
-            // If this change has removed a hook, still count that hook's key as watched. Without
-            // this, the change would be reported as writing keys that no hook watches.
+            // `scopes` lists the keys that hooks watch now, so it omits any hook that this change
+            // has removed. Add the keys of those hooks. Without them, the change would be reported
+            // as writing keys that no hook watches.
             let removed = progress.hooks.iter().filter(|hook| {
                 self.fleet
                     .find(&hook.group, &hook.host)

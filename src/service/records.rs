@@ -36,9 +36,12 @@ impl Service {
         Ok(list_visible(&self.read_latest().await?, caller, &[]))
     }
 
-    /// Lists rollouts and drains like [`Service::list_records`], and adds the rollouts whose keys
-    /// overlap `query.prefixes`. Before listing, asks the hosts of each rollout in `query.probe` to
-    /// confirm that they are up to date.
+    /// Lists the rollouts and drains that the caller may see. Unlike [`Service::list_records`],
+    /// also shows a rollout if its keys overlap an entry of `query.prefixes` that the caller may
+    /// read.
+    ///
+    /// For each visible rollout in `query.probe`, first asks the hosts to confirm that they are up
+    /// to date. Does not wait for their confirmations.
     pub(crate) async fn query_records(
         &self,
         caller: &Principal,
@@ -92,8 +95,11 @@ impl Service {
     }
 
     /// Catches up with the leader if this member's rollout and drain records are older than
-    /// revision `after`. If they are not, returns at once, even without a quorum. Call this before
-    /// [`Service::wait_for_drains`].
+    /// `after`, the last revision that the client has seen. If they are not, returns at once, even
+    /// without a quorum.
+    ///
+    /// Call this before [`Service::wait_for_drains`], which would otherwise return stale records on
+    /// a lagging member.
     pub(crate) async fn catch_up_with(&self, after: u64) -> Result<(), RecordError> {
         if after > self.records_revision() {
             self.barrier().await?;
@@ -101,8 +107,9 @@ impl Service {
         Ok(self.applied().store.check_records()?)
     }
 
-    /// Waits until any host's drain changes, and returns the rollout and drain records of `host`.
-    /// `after` is the last revision of those records that the caller has seen.
+    /// Serves a long poll for drains: waits until the drain state of any host has changed, then
+    /// returns the rollout and drain records of `host`. `after` is the last revision of those
+    /// records that the caller has seen.
     ///
     /// Waits for at most `limit`. Returns early if this member has no leader, because the member
     /// could then miss a change.
@@ -123,9 +130,9 @@ impl Service {
 
         if !has_ended() {
             let _ = tokio::time::timeout(limit, async {
-                // Take a lock, so that only the oldest waiting request polls. This does not delay
-                // the other requests: any change that they wait for also makes the oldest request
-                // return and release the lock.
+                // Many requests may be waiting here. Take a lock, so that only the oldest one keeps
+                // checking `has_ended`. This does not delay the others: any change that they wait
+                // for also makes the oldest request return and release the lock.
                 let _poller = self.drain_poller.lock().await;
                 let mut records = self.handle.watch_records();
                 while !has_ended() {
@@ -172,8 +179,9 @@ impl Service {
 
         let is_failure = matches!(request.step, RolloutStep::Failed { .. });
         if let Some(view) = request.step.view_mut() {
-            // Limit the reported index to the store's current index. If a failure halted the
-            // rollout at a future index, the halt would block every change up to that index.
+            // Limit the index that the host reports to the store's current index. A halt blocks
+            // every version of the keys up to the index that failed, so a failure at a future index
+            // would block changes that have not been made yet.
             view.index = view.index.min(match group.api {
                 Api::V2 => store.index(),
                 Api::V3 => store.keyspace().revision().unsigned_abs(),
@@ -188,9 +196,10 @@ impl Service {
                 };
                 for key in keys.iter().filter(|key| !is_fully_readable(key)) {
                     check_gap(&store, group.api, key, gap)?;
-                    // If the hook has several keys, check both this key and its subtree. The hook
-                    // reports only one kind of missing permission (`gap`) for all its keys, and
-                    // this key may be affected by another kind.
+                    // `gap` says what the hook may not read, such as a watched key itself or the
+                    // keys below it. A hook with several keys reports only one `gap` for all of
+                    // them, and it may be wrong for this key. So check both the key and its
+                    // subtree.
                     if keys.len() > 1 {
                         check_gap(&store, group.api, key, Gap::Key)?;
                         check_gap(&store, group.api, key, Gap::Below)?;
@@ -260,9 +269,9 @@ impl Service {
             .to_queue(&|below| store.list_announced(below))
             .queue_status(host, group);
 
-        // Report the queue position from when `response.verdict` was decided, even if the queue has
-        // moved since. The host long-polls for a change from the reported position, so it learns of
-        // such a move at once.
+        // The queue may have moved since the host was told to wait. Report the old position anyway,
+        // so that it agrees with `response.verdict`. The host then long-polls for a change from
+        // that position, and learns of the move at once.
         if let Verdict::Wait(obstacle) = &response.verdict
             && !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
         {
@@ -339,7 +348,6 @@ impl Service {
         Ok(has_records)
     }
 
-    /// Returns the revision of the rollout and drain records in this member's local store.
     pub(crate) fn records_revision(&self) -> u64 {
         self.applied().store.records().revision()
     }

@@ -17,8 +17,11 @@ use crate::membership::reports::Reports;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// The maximum wait for a host's services to come back once the host no longer holds the reboot
-/// lock. This applies, for example, if the reboot was cancelled or an operator released the lock.
+/// The maximum wait for a rebooting host's services to come back, counted from when the host no
+/// longer holds the reboot lock. After this time, the host counts as back in service anyway.
+///
+/// The lock can be released before the services are back, for example by an operator or when the
+/// reboot is cancelled.
 const UNLOCKED_WAIT_MAX: Duration = Duration::from_secs(15);
 
 impl Service {
@@ -89,7 +92,8 @@ impl Service {
     }
 }
 
-/// Lists the service keys in a host's latest report.
+/// Lists the service keys in a host's latest report. Keys whose announcer is not running are
+/// included only if `with_stopped` is set.
 pub(super) fn list_services(reports: &Reports, host: &str, with_stopped: bool) -> Vec<String> {
     let items = reports.list_services(host).0.into_iter();
     let items = items.filter(|item| with_stopped || item.state != NOT_RUNNING);

@@ -1,4 +1,5 @@
-//! The permissions that operations on keys need, and the redaction of their results.
+//! Determines which permissions each key operation needs, and removes from its result what the
+//! caller may not see.
 
 use std::sync::Arc;
 
@@ -128,11 +129,12 @@ fn may_transact(rules: &Rules, caller: Subject<'_>, transaction: &Transaction) -
         && steps.all(|step| may(need(step), step.path()))
 }
 
-/// Returns the permission that a single-key command needs, and a condition that the key must still
-/// meet when the command is applied.
+/// Returns the permission that a single-key command needs, and a condition to recheck when the
+/// command is applied.
 ///
-/// For example, setting a TTL needs only write permission for the key, on the condition that the
-/// key is not a directory.
+/// The permission can depend on whether the key is a directory, and a concurrent write may change
+/// that. For example, write permission for a key is enough to set its TTL only while the key is not
+/// a directory.
 fn needed(command: &Command, is_directory: bool) -> Option<(Need, Absent)> {
     Some(match command {
         // To set a TTL on a directory, require write access to its whole subtree, because the

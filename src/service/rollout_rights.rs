@@ -13,11 +13,11 @@ use crate::fleet::report::table::HeardReport;
 use crate::fleet::rollout::{Gap, Group, ListedRollout, Obstacle, Overview, Refusal, StepTrust};
 use crate::store::{Path, Store};
 
-/// Lists the rollouts that the caller may see. A rollout is visible if the caller may read either
-/// of these:
+/// Lists the rollouts that the caller may see. `prefixes` holds the key prefixes that the caller
+/// has asked about, if any.
 ///
-/// - One of the rollout's keys.
-/// - An entry of `prefixes` that overlaps the rollout's keys.
+/// A rollout is visible if the caller may read one of its keys. It is also visible if its keys
+/// overlap an entry of `prefixes` that the caller may read.
 pub(super) fn list_visible(
     store: &Store,
     caller: &Principal,
@@ -53,8 +53,8 @@ pub(super) fn list_visible(
                 .collect(),
         );
 
-        // Remove the failed command's output, because only root may read it. Release 0.3.0 stored
-        // that output in the halt's record.
+        // A halt that release 0.3.0 recorded may contain the failed command's output. Remove that
+        // output, because only root may read it.
         for rollout in &mut overview.rollouts {
             for halt in rollout.halt.iter_mut().chain(&mut rollout.ended_halt) {
                 halt.is_output_withheld = halt.output.take().is_some();
@@ -242,11 +242,11 @@ pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Prin
     }
 
     if let Some(host) = store.hosts().get(&report.name) {
-        // With access control on, reject an unauthenticated report, because it was sent before the
-        // host enrolled.
+        // An enrolled host authenticates its reports, so an unauthenticated report predates the
+        // enrolment. Reject it if access control is on.
         //
         // Accept a report whose `is_proven` is `None`. It was relayed by a member of an older
-        // release. That release authenticates enrolled hosts, but does not record the result.
+        // release, which authenticates enrolled hosts but does not record the result.
         let is_own = is_open || heard.is_proven != Some(false);
         let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
         let identity = Arc::new(host.enrolment.identity.clone());

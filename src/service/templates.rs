@@ -1,4 +1,5 @@
-//! Lists the keys in which hooks' templates are stored. The information has two sources:
+//! Lists the keys in which hooks' templates are stored, so that `etcdctl apply` can check a change
+//! to a template before writing it. The information has two sources:
 //!
 //! - The hosts' status reports, which cover every hook.
 //! - The replicated rollout records, which cover only hooks with `rollout`. Unlike reports, they

@@ -19,21 +19,24 @@ const EVALUATION_PAUSE: Duration = Duration::from_millis(10);
 /// Polling is needed because a service announcement can unblock a host without changing any record.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The delay before a blocked host is told that its only remaining obstacle is another host ahead
+/// The delay before a waiting host is told that its only remaining obstacle is another host ahead
 /// of it in the queue.
 ///
-/// That other host normally starts its turn within this delay, so the waiting host is blocked again
-/// and needs no notification. Without the delay, every turn would wake all waiting hosts.
+/// That status is normally brief: one turn has ended, and the next host is about to start its own.
+/// Reporting the status at once would wake all waiting hosts after every turn.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
 /// The interval at which a member checks whether a long-polling hook must resend its last rollout
-/// request. A resend is needed after the leader is lost, and after a change of the rollout records,
-/// the access rules or the cluster version.
+/// request, because the response might now be different. That is so after the leader is lost, and
+/// after a change of the rollout records, the access rules or the cluster version.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The average interval between the rollout requests that hooks resend merely because other hooks'
-/// records have changed. Each hook waits for this time multiplied by the number of open long polls,
-/// so a member gets about three such requests a second.
+/// The average interval at which a member gets resent rollout requests that are not urgent.
+///
+/// After a change of the rollout records, the member ends each hook's long poll, so that the hook
+/// resends its request. If the hook's own record is unchanged, the poll lasts at least this
+/// interval multiplied by the number of open polls. This limits the load to about three requests a
+/// second.
 const STEP_SPACING: Duration = Duration::from_millis(300);
 
 /// The pending long polls with which hooks and reboots watch the queue for turns. The list needs no
@@ -84,11 +87,11 @@ impl TurnWatchers {
 }
 
 impl TurnWatcher {
-    /// Returns whether this watcher can be reused for `watch`. That is so if its long poll has
-    /// timed out, and `watch` repeats the same request.
+    /// Returns whether `watch` repeats this watcher's long poll after that poll has timed out. If
+    /// so, the watcher is reused, which avoids re-evaluating all watchers.
     ///
-    /// Reuse cannot miss a change of the queue: re-evaluating the watchers after a change also
-    /// removes those that have timed out.
+    /// Reuse cannot miss a queue change between the two polls, because handling a change removes
+    /// the watchers that have timed out.
     fn is_continued_by(&self, host: &str, watch: &TurnWatch) -> bool {
         self.host == host
             && self.watch.group == watch.group
@@ -126,12 +129,12 @@ impl TurnWatcher {
 }
 
 impl Service {
-    /// Waits until the queue status of a hook or reboot differs from `watch.known`, and returns the
-    /// new status. If `limit` elapses first, returns `watch.known`.
+    /// Serves a long poll: waits until the queue status of a hook or reboot differs from
+    /// `watch.known`, and returns the new status. If `limit` elapses first, returns `watch.known`.
     ///
-    /// Returns `watch.known` early if the hook's last rollout request might now get a different
-    /// response. This prompts the hook to resend the request, so an idle hook does not have to
-    /// resend it periodically.
+    /// Also returns `watch.known` early if the hook's last rollout request might now get a
+    /// different response, for example because the access rules have changed. The early return
+    /// prompts the hook to resend that request, so an idle hook need not resend it periodically.
     pub(crate) async fn wait_for_turn(
         &self,
         host: String,
@@ -149,11 +152,12 @@ impl Service {
         }
     }
 
-    /// Waits until the rollout records have changed since `revision`. Also returns if the access
-    /// rules or the cluster version change, or if the leader is lost.
+    /// Waits until a long-polling hook should resend its last rollout request. A resend is due if
+    /// the leader is lost, if the access rules or the cluster version change, or if the rollout
+    /// records have changed since `revision`.
     ///
-    /// If this hook's own record is unchanged, a change of the records may be reported late, to
-    /// limit the load on the member. See [`STEP_SPACING`].
+    /// If this hook's own record is not among the changed records, the wait may be extended, to
+    /// limit the load that resends put on the member. See [`STEP_SPACING`].
     async fn wait_for_step_inputs_to_change(
         &self,
         host: &str,

@@ -162,9 +162,9 @@ impl Watch {
                     }
                     Some(_) => continue,
                     None if self.stream => break,
-                    // This long poll's subscription has ended before delivering an event that the
-                    // caller may read. Subscribe again, which is safe because nothing has been sent
-                    // to the caller yet.
+                    // A long poll's subscription ends at its first event, even if the caller may
+                    // not read that event. Subscribe again, which is safe because nothing has been
+                    // sent to the caller yet.
                     None => live.resume_at(),
                 },
             };
@@ -208,9 +208,10 @@ impl Watch {
                 return false;
             }
 
-            // End the watch if the caller's read permissions use `${host}`, and the value of
-            // `${host}` has changed. This can happen during an upgrade, because `${host}` has no
-            // value below cluster version 5.
+            // A read permission's path may contain `${host}`, which stands for the caller's host
+            // name. If that value has changed, the permission now covers different keys, so end the
+            // watch. This can happen during an upgrade, because `${host}` has no value below
+            // cluster version 5.
             let host = store.subject(&self.caller).host;
             if host != self.host.as_deref() {
                 let paths = self.rules.permissions(&self.caller).read;

@@ -31,9 +31,12 @@ pub(super) fn to_entries(
         return Vec::new();
     };
 
-    // Drop the required service keys that the store cannot find now, because a missing key would
-    // make the store refuse the log entry. For example, a key with invalid UTF-8 is never found,
-    // because its name as a string differs from the stored bytes.
+    // A decision lists the keys of the service instances that must take over traffic. The store
+    // refuses the log entry unless all of those keys are still announced.
+    //
+    // Leave out any key that the store cannot find even now, because it would always cause a
+    // refusal. For example, a key with invalid UTF-8 is never found, because its name as a string
+    // differs from the stored bytes.
     let mut required_announcements = decision.required_announcements.clone();
     required_announcements.retain(|key| store.is_announced(key));
 
@@ -95,12 +98,12 @@ fn split(
         .collect()
 }
 
-/// Lists the records that must take effect together. If an update is split over several log
-/// entries, these records are committed last:
+/// Lists the records that must take effect together. A large update is split over several log
+/// entries, and these records are put last so that they share the final entry:
 ///
 /// - The fleet-wide record.
 /// - The records of all key changes and rollouts.
-/// - The records of `host`.
+/// - The records of `host`, the host that the request is about.
 fn list_decisive_records(state: &FleetState, host: Option<&String>) -> BTreeSet<String> {
     let mut names = vec![RecordName::Fleet];
     names.extend(host.cloned().map(RecordName::Host));

@@ -41,9 +41,8 @@ const TICK_PAUSE: Duration = Duration::from_millis(25);
 /// The timeout for collecting host reports from the other members.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The timeout for collecting host reports while a member is unreachable. That member never
-/// responds, so every collection lasts the full timeout. It is therefore shorter than
-/// `GATHER_TIMEOUT`.
+/// The timeout for collecting host reports while a member is unreachable. It is shorter than
+/// `GATHER_TIMEOUT`, because every collection then waits for the full timeout.
 const DEGRADED_GATHER_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How long a request may queue behind other decisions. It is then refused, and its sender retries.
@@ -165,8 +164,9 @@ impl LeaderCoordinator {
             return Err(NOT_LEADER);
         }
 
-        // Reply at once if a hook only repeats its last report. Hold the lock for this check, so
-        // that the report is not handled ahead of an earlier request from the same hook.
+        // If a hook only repeats that it is up to date, reply without the normal handling, which
+        // examines every host. Do this only after locking `current`, so that the report cannot
+        // overtake an earlier request from the same hook.
         if let Some(request) = &request
             && let Some(reply) = self.confirm_repetition(request)
         {

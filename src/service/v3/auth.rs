@@ -51,7 +51,8 @@ impl Restriction {
 /// The methods that manage users and roles check no permissions. Code that calls them must check a
 /// [`Restriction`] first.
 impl Service {
-    /// Verifies a password, and returns a token.
+    /// Verifies a user's password, and returns a token that identifies the user in later calls.
+    /// Fails if access control is off.
     pub(crate) async fn authenticate(
         &self,
         name: &str,

@@ -48,9 +48,9 @@ impl Claim {
             };
 
             self.writes.done.clear();
-            // Return, unless this request's key was removed as abandoned. That happens if the key
-            // reaches the head of the queue, and the request is too slow to take the lock or
-            // leadership. In that case, loop to join the queue again.
+            // If this request was too slow to take the lock or leadership at the head of the queue,
+            // its key was removed as abandoned. In that case, loop to join the queue again. In all
+            // other cases, return.
             if first.is_some() || !self.queue.was_unclaimed(&key) {
                 return Ok(first);
             }
@@ -111,9 +111,9 @@ impl Claim {
             } else if position.own.version == 1 {
                 return Ok(Some((position.own, position.header)));
             } else {
-                // Write the key again to mark it as still in use. Requests with the same lease
-                // share one key, and one of the others may have been cancelled. Keep the value,
-                // because a `Proclaim` call may have updated it.
+                // Requests with the same lease share this key. If one of them was cancelled, its
+                // cleanup may remove the key unless the key is written again. Rewrite the key, but
+                // keep its value, which a `Proclaim` call may have updated.
                 last = self.rewrite(caller, &key, self.to_touch()).await?;
             }
         }
@@ -134,11 +134,11 @@ impl Claim {
         self.write(caller, again).await
     }
 
-    /// Commits a transaction that writes this request's key in the queue. `op` must be built with
-    /// [`Claim::with_reads`].
+    /// Commits a transaction that writes this request's key in the lock or election queue. `op`
+    /// must be built with [`Claim::with_reads`].
     ///
     /// The write may still be applied after the request is cancelled or times out. It is therefore
-    /// tracked in `self.writes`, so that the request can be removed from the queue afterwards.
+    /// tracked in `self.writes`, so that `drop` can withdraw the request from the queue.
     async fn write(&mut self, caller: &Principal, op: Op) -> Result<Option<Written>, V3Error> {
         op.validate(self.queue.service.limits.txn_ops)?;
         let operation = Operation::Kv(op);

@@ -19,8 +19,8 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Returns the client URLs of member `id` to show to a v3 client, or an empty list if that member
 /// has not joined.
 ///
-/// `local` is the serving member's own id if the client runs on the same host, and `None` for a
-/// remote client. It determines whether a loopback v3 URL may be returned.
+/// A loopback v3 URL is useless to a remote client, so the result depends on where the client runs.
+/// Pass this member's own id as `local` if the client is on this host, and `None` if it is remote.
 pub(crate) fn list_client_urls(
     store: &Store,
     id: MemberId,

@@ -60,7 +60,8 @@ impl Service {
         Ok(matches!(result, OpResult::Txn { succeeded, .. } if succeeded).then_some(header))
     }
 
-    /// Deletes an election key if its create revision is still `created`.
+    /// Withdraws from an election by deleting `key`, but only if the key's create revision is still
+    /// `created`.
     pub(crate) async fn resign(
         &self,
         caller: &Principal,
@@ -172,7 +173,7 @@ impl Observer {
     }
 }
 
-/// Returns `kv` with a copy of `header` whose revision is the one at which `kv` was written.
+/// Pairs `kv` with a response header that reports the revision at which `kv` was written.
 fn as_written(kv: &Arc<KeyValue>, header: Header) -> First {
     let revision = kv.mod_revision;
     (kv.clone(), Header { revision, ..header })

@@ -13,9 +13,8 @@ pub(crate) enum V3Error {
     /// The cluster did not confirm the operation.
     #[error("cluster unavailable: {0:?}")]
     Unavailable(Refused),
-    /// The operation may change a key that the history tracks, but no author was supplied to record
-    /// with it. Nothing was changed. The request handler must identify the author and repeat the
-    /// call.
+    /// The operation may change a key that the audit log tracks, but names no author to record.
+    /// Nothing was changed. The request handler must identify the author and repeat the call.
     #[error("the operation needs its author")]
     NeedsAuthor,
 }

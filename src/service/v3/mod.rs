@@ -138,9 +138,10 @@ impl Service {
             .write_v3(mvcc::encode_for(caller, operation), None))
         .await?;
 
-        // The store also denies a write to a history-tracked key if the write names no author.
-        // Tracking may have begun since the check above. So if a denied write had no author, return
-        // `NeedsAuthor`, which makes the request handler retry with one.
+        // A write to a key that the audit log tracks must name its author, or the store returns
+        // `PermissionDenied`. The key may have become tracked since the check above. So if a denied
+        // write had no author, return `NeedsAuthor`, which makes the request handler retry with
+        // one.
         require_author(matches!(
             (&result, operation),
             (Err(Error::PermissionDenied), Operation::Kv(_))

@@ -30,10 +30,8 @@ pub(crate) struct Watches {
     is_progress_due: bool,
 }
 
-/// A stream's next response, or the error that ends the stream.
 type Next = Result<(WatchResponse, Header), V3Error>;
 
-/// A message to the client of a v3 watch stream.
 #[derive(Debug)]
 pub(crate) enum WatchResponse {
     /// Events for one watch. The events of one revision are never split across responses. As in
@@ -51,7 +49,6 @@ pub(crate) enum WatchResponse {
 }
 
 impl Service {
-    /// Opens an empty watch stream for the caller.
     pub(crate) fn open_stream(self: &Arc<Self>, caller: Principal) -> Watches {
         let store = &self.applied().store;
         Watches {
@@ -154,8 +151,9 @@ impl Watches {
             Some(Notice::Compacted(id, at)) => (WatchResponse::Compacted(id, at), header.revision),
             None => {
                 if is_busy {
-                    // Ask to be polled again instead of looping, so that a backlog of events does
-                    // not starve other tasks. Without a backlog this is not needed, because `sync`
+                    // `next_notice` scans a limited number of changes per call, so more events may
+                    // remain. Ask to be polled again instead of looping, so that a backlog does not
+                    // starve other tasks. Without a backlog this is not needed, because `sync`
                     // registers the waker for new changes.
                     context.waker().wake_by_ref();
                 }

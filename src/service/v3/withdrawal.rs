@@ -3,21 +3,22 @@
 //!
 //! All calls with the same lease share one key in the queue. A client that gives up and retries
 //! makes several such calls, which can reach different members in any order. Each call writes the
-//! key, so each version of the key belongs to one call.
+//! key, so each version of the key belongs to one call. Markers in the directory [`WITHDRAWN`]
+//! record which versions belong to abandoned calls, and which to waiting calls.
 //!
 //! The key may be removed only if no call holds the lock or waits for it. That is certain in two
 //! cases:
 //!
-//! - **Every call that wrote the key was abandoned.** An abandoned call marks its key versions as
-//!   withdrawn, in the directory [`WITHDRAWN`]. If the call was the only writer, it just removes
-//!   the key. A call that got the lock is never withdrawn.
+//! - **Every call that wrote the key was abandoned.** The markers show this. If an abandoned call
+//!   was the only writer, it just removes the key. A call that got the lock is never marked as
+//!   abandoned.
 //! - **The key reaches the head of the queue, and no call claims it.** A waiting call claims a
 //!   shared key by writing the key again. The key stays unclaimed if the member that serves the
 //!   call has died.
 //!
-//! The second case applies only if every version of the key is marked as withdrawn or waiting. An
-//! unmarked version may come from an older member or a client library, and both take the lock
-//! without claiming the key.
+//! The second case applies only if every version of the key has a marker. An unmarked version may
+//! come from a client library or from a member of an older release, and both take the lock without
+//! claiming the key.
 //!
 //! Each removal is conditional on the key's last write revision, so it fails if another call has
 //! written the key in the meantime.
@@ -39,9 +40,11 @@ use crate::store::mvcc::{KeyValue, OpResult, Operand};
 use crate::store::reserved::WITHDRAWN;
 use crate::store::{Command, Content, Path, encoding};
 
-/// The time that a waiting lock or election request gets to claim a key that several requests
-/// share. It counts from when the key reaches the head of the queue. A request claims the key by
-/// rewriting it. An unclaimed key is removed as abandoned.
+/// The time for which a shared key may stay unclaimed at the head of a lock or election queue,
+/// before it is removed as abandoned.
+///
+/// Requests with the same lease share one key. When that key reaches the head, a request that is
+/// still waiting claims it by writing it again.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
 
 /// The TTL of a [`Record`], which marks a lock or election request as withdrawn or waiting. Once
@@ -50,7 +53,8 @@ const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
 const RECORD_TTL: Duration = Duration::from_secs(600);
 
 /// The time that a lock or election call waits in the queue before it writes a [`Record::Waiting`]
-/// marker. Most calls reach the head of the queue sooner, and avoid that write.
+/// marker. The marker helps to remove the call's key if the call is abandoned. Most calls reach the
+/// head of the queue sooner, and avoid that write.
 const RECORD_WAITING_AFTER: Duration = Duration::from_secs(1);
 
 /// The delay between attempts to remove an abandoned call from a lock's or election's queue, while
@@ -63,9 +67,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 enum Record {
     /// The call that wrote this version of the key was abandoned.
     Withdrawn(i64),
-    /// The call that wrote this version of the key is still waiting. If several calls share the
-    /// key, this call will write the key again at the head of the queue, to take the lock or
-    /// leadership.
+    /// The lock or election call that wrote this version of the key is still waiting.
+    ///
+    /// Calls with the same lease share one key. When a shared key reaches the head of the queue, a
+    /// waiting call must write it again, or the key may be removed as abandoned.
     Waiting(i64),
     /// The key was removed as abandoned: it had reached the head of the queue, but no waiting call
     /// came to take the lock or leadership.
@@ -77,7 +82,8 @@ enum Record {
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) done: Vec<Written>,
-    /// The write in flight. It resolves to `None` if it finds that the queue key was deleted.
+    /// The write in flight. The future yields `None` if the call's key has been deleted from the
+    /// queue.
     pub(super) pending: Option<BoxFuture<'static, Result<Option<Written>, V3Error>>>,
     /// A guard that delays the member's shutdown until these writes are withdrawn, so that no
     /// abandoned key is left in the queue.
@@ -143,8 +149,8 @@ impl Queue {
     pub(super) async fn record_waiting(&self, kv: &KeyValue) -> Infallible {
         tokio::time::sleep(RECORD_WAITING_AFTER).await;
         loop {
-            // Ignore a failure, because the record is only an optimization. It speeds up the
-            // removal of the queue key after a call is abandoned.
+            // Ignore a failure, because the record is needed only for cleanup. Without the record,
+            // an abandoned key may stay in the queue until its lease ends.
             let _ = self.record(kv, Record::Waiting(kv.version)).await;
             tokio::time::sleep(RECORD_TTL / 2).await;
         }
@@ -192,17 +198,22 @@ impl Queue {
         Ok(())
     }
 
-    /// Removes the key `last` from its lock or election queue if it stays at the head for
-    /// [`UNCLAIMED_MAX`] without being claimed. A waiting request claims the key by writing it
-    /// again.
+    /// Removes `last`, the key of an abandoned lock or election request, unless another request
+    /// still uses it.
+    ///
+    /// Requests with the same lease share one key. Once the key reaches the head of the queue, a
+    /// request that is still waiting has [`UNCLAIMED_MAX`] to claim the key by writing it again.
     async fn remove_if_unclaimed(&self, last: &KeyValue) -> Result<(), V3Error> {
         let mut are_calls_known = false;
         while let Some(position) = self.locate(&Principal::Root, last).await?
             && position.own.mod_revision == last.mod_revision
         {
-            // Allow the key's removal only if every request that wrote it has a `Withdrawn` or
-            // `Waiting` marker. Once that is true, do not check again, because the markers may
-            // expire while the key is still queued.
+            // Allow the key's removal only if every request that wrote it has left a `Withdrawn` or
+            // `Waiting` marker. A writer without a marker, such as a client library, may hold the
+            // lock without claiming the key.
+            //
+            // Remember a positive result, because the markers may expire while the key is still
+            // queued.
             are_calls_known = are_calls_known || self.has_only_known_calls(last);
             let is_first = position.before.is_none();
 

@@ -33,7 +33,7 @@ pub struct AppliedState {
 pub struct RaftStatus {
     /// The latest Raft term that this member knows of. Each election starts a higher term.
     pub term: u64,
-    /// The member's Raft role, such as leader or follower.
+    /// Whether the member is the leader, a follower or a candidate. A learner counts as a follower.
     pub role: Role,
     /// The leader of the current term, if known.
     pub leader: Option<MemberId>,
@@ -58,7 +58,7 @@ pub enum DiskStatus {
     /// A WAL write has been pending for at least 1.5 election timeouts, or the kernel reports stuck
     /// I/O.
     Stalled,
-    /// The disk has no space for new keys and values.
+    /// The disk has run out of space, so this member refuses new keys and values.
     Full,
 }
 
@@ -73,7 +73,7 @@ impl DiskStatus {
     }
 }
 
-/// A member's role in Raft.
+/// A member's role in Raft. It does not distinguish voters from learners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
     /// The member won the current term's election, and replicates its log to the others.

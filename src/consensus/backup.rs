@@ -39,8 +39,10 @@ impl Backup {
     }
 
     /// Returns the total length and the chunks of the snapshot file as the v3 API sends it, with
-    /// padding and a SHA-256 checksum appended. Encodes the store twice: once to measure the
-    /// length, and once to produce the chunks.
+    /// padding and a SHA-256 checksum appended.
+    ///
+    /// Each v3 response states how many bytes remain, so the length must be known in advance. The
+    /// store is therefore encoded twice: once to measure it, and once to produce the chunks.
     pub(crate) fn pieces_with_digest(&self) -> (usize, impl Iterator<Item = Bytes>) {
         let length = self.pieces().map(|piece| piece.len()).sum();
         (length_with_digest(length), append_digest(self.pieces()))

@@ -4,7 +4,7 @@ use std::io;
 
 use crate::wal::StorageError;
 
-/// The reason why the driver could not start.
+/// A failure to create the Raft node, or to start the thread that writes the WAL.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The raft crate refused the settings or the recovered state.

@@ -52,9 +52,9 @@ pub struct Forwarded {
 /// message type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RaftKind {
-    /// From the leader: entries for the log.
+    /// The leader's request that a follower append entries to its log.
     Append,
-    /// From a follower: the entries were appended or rejected.
+    /// A follower's response to `Append`, which either acknowledges or rejects the entries.
     AppendResponse,
     /// A candidate's request for a vote.
     Vote,
@@ -91,7 +91,8 @@ pub enum RaftKind {
 pub struct RaftMessage {
     /// The message type, which determines the fields in use.
     pub kind: RaftKind,
-    /// The sender's term.
+    /// The sender's term. A `PreVote` and a response that grants it carry the term of the proposed
+    /// election instead.
     pub term: u64,
     /// The term of the entry at `index`.
     pub log_term: u64,
@@ -122,7 +123,6 @@ pub struct RaftMessage {
 }
 
 impl RaftMessage {
-    /// Creates a message of this kind with this term and index; all else is zero or empty.
     pub(crate) fn new(kind: RaftKind, term: u64, index: u64) -> Self {
         Self {
             kind,

@@ -33,7 +33,8 @@ pub struct Metrics {
     pub watches: Number,
     /// Watches that were ended because their client read too slowly.
     pub lagged_watches: Number,
-    /// Time to apply a batch of entries.
+    /// Time to apply a batch of log entries, including the delivery of their responses and watch
+    /// events.
     pub applies: Histogram,
     /// The number of batches of log entries that took longer than 50 ms to apply.
     pub slow_applies: Number,
@@ -122,11 +123,12 @@ impl Metrics {
         self.quorum_lost_since.set(encode_time(since));
     }
 
-    /// Returns the time since which the leader has been unable to reach a majority of the voters,
-    /// or `None` if it reaches a majority.
+    /// Returns the time since which the leader has reached too few voters to serve clients, or
+    /// `None` if it reaches enough.
     ///
-    /// Tracked only while some of the cluster's initial voters have not joined. Unlike Raft's
-    /// quorum, this majority is computed with those missing voters included.
+    /// This applies only while some of the cluster's initial voters have not joined. Raft's quorum
+    /// ignores those voters. To prevent split brain, the leader needs a majority of all voters,
+    /// joined or not.
     pub(crate) fn quorum_lost_since(&self) -> Option<Duration> {
         let nanos = self.quorum_lost_since.get().checked_sub(1);
         nanos.map(Duration::from_nanos)

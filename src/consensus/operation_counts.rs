@@ -68,7 +68,8 @@ pub(crate) struct OperationCounts {
 }
 
 impl OperationCounts {
-    /// Increments the counter of each operation that `result` reports.
+    /// Counts the ranges, puts and deletes in `result`. If there are several operations, also
+    /// counts one transaction.
     pub(crate) fn count(&self, result: &OpResult) {
         if self.count_each(result) > 1 {
             self.transactions.add(1);

@@ -86,7 +86,7 @@ impl Response {
 pub struct Position {
     /// The v2 store's change counter, sent as `X-Etcd-Index`.
     pub index: u64,
-    /// The index of the last applied entry.
+    /// The index of the last applied log entry, sent as `X-Raft-Index`.
     pub raft_index: u64,
     /// This member's current election term, sent as `X-Raft-Term`.
     pub raft_term: u64,

@@ -30,7 +30,7 @@ pub(crate) fn scale_timeout(base: Duration, election_timeout: Duration) -> Durat
     base.max(election_timeout.mul_f64(base.as_secs_f64()))
 }
 
-/// The consensus settings of one member.
+/// A member's identity, and the timing, snapshot and quota settings with which it runs Raft.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// The id that all members share, and that distinguishes their cluster from others.

@@ -125,8 +125,10 @@ impl RaftLog {
         }
     }
 
-    /// Returns the index up to which a follower may drop applied entries from memory. The newest
-    /// entries are kept, within the limits `trailing_entries` and `TRAILING_BYTES_MAX`.
+    /// Returns the index up to which a follower may drop applied entries from memory.
+    ///
+    /// The newest entries are kept, so that this member can send them to lagging members if it
+    /// becomes leader. `trailing_entries` limits their number, and `TRAILING_BYTES_MAX` their size.
     pub(crate) fn before_trailing(&self, applied: u64) -> u64 {
         let mut bytes = self.bytes;
         let excess = self.entries.iter().take_while(|entry| {

@@ -108,8 +108,9 @@ impl Core {
     /// Proposes alarm changes, unless the same changes are already in flight.
     fn send_changes(&mut self, changes: Vec<(Alarm, bool)>, now: Duration) {
         if changes.is_empty() {
-            // Forget the last proposal. If an operator clears the alarm, raising it again is then
-            // not delayed as a duplicate of that proposal.
+            // The alarms are up to date, so forget the last proposal. If an operator clears an
+            // alarm, this member may have to propose the same change again. The check below must
+            // not mistake that change for one that is still in flight.
             self.alarms.sent = None;
         }
         if changes.is_empty() || self.leader().is_none() {

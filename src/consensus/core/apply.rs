@@ -378,8 +378,8 @@ impl Applier {
         }
 
         // Send responses first, so that they do not wait behind an event for thousands of watchers.
-        // This thread also registers watches, so no watch can start between a response and its
-        // event.
+        // The order is safe: watches are registered on this same thread, so a client cannot start
+        // one between a write's response and the delivery of its event.
         batch_wakeups(Waiter::Request, || {
             self.responses.drain(..).for_each(Response::send);
         });
@@ -390,7 +390,8 @@ impl Applier {
 /// Gives up leadership after this member's removal, because the raft crate does not support a
 /// leader outside its configuration. Asks a remaining voter to campaign.
 ///
-/// This member keeps voting, because the others may not have applied its removal yet.
+/// This member keeps voting. Members that have not applied the removal yet still count it as a
+/// voter, and may need its vote to elect a leader.
 fn step_down(raft: &mut RawNode<RaftLog>) {
     let raft = &mut raft.raft;
     if raft.state != StateRole::Leader {

@@ -76,8 +76,10 @@ impl Core {
 
         if is_stalled && self.leads() {
             // Transfer leadership to a voter that has synced more of the log, which shows that the
-            // voter's disk is faster. If this leader's disk is stuck with no unsynced entries, no
-            // voter can be ahead, so accept any voter.
+            // voter's disk is faster.
+            //
+            // The kernel can also report a stuck disk when this leader has already synced its whole
+            // log. No voter can be ahead then, so accept any voter.
             let log = &self.raft.raft.raft_log;
             let is_idle = self.disk.is_stuck && log.persisted == log.last_index();
             let beyond = if is_idle { 0 } else { log.persisted };
@@ -134,7 +136,7 @@ impl Core {
         })
     }
 
-    /// Records that all writes up to `number` are on disk.
+    /// Records that all WAL writes up to the sequence number `number` are on disk.
     pub(super) fn record_synced(&mut self, number: u64) {
         let unsynced = &mut self.disk.unsynced;
         while unsynced
@@ -161,10 +163,13 @@ impl Core {
         self.disk.is_commit_due || self.is_disk_full() && self.snapshots.has_note()
     }
 
-    /// Returns a WAL write that records the commit index. If a snapshot has just been saved, the
-    /// write records it too, so that the log can be compacted.
+    /// Returns an extra WAL write, without entries, that records the commit index. If a snapshot
+    /// has just been saved, the write records it too, so that the log can be compacted.
     ///
-    /// Returns `None` unless the log is idle, or the disk is full and compacting would free space.
+    /// Returns `None` unless one of these conditions holds:
+    ///
+    /// - The WAL is idle, and lacks the latest commit index or snapshot.
+    /// - The disk is full, and a new snapshot allows the log to be compacted.
     pub(super) fn write_commit(&mut self, now: Duration) -> Option<WalWrite> {
         if !self.is_commit_due() {
             return None;

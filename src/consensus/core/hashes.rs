@@ -95,7 +95,6 @@ impl Hashes {
         }
     }
 
-    /// Counts the other members whose hash at `index` satisfies `is_counted`.
     fn count(&self, index: u64, is_counted: impl Fn(u64) -> bool) -> usize {
         let others = self.others.iter();
         others

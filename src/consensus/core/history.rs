@@ -16,11 +16,12 @@ use crate::store::{ClusterTime, Store};
 /// nearly full store would be compacted after every write.
 const QUOTA_SHARE_MIN: u64 = 64;
 
-/// The maximum bytes of old key versions that are exempt from the quota. The exemption leaves room
-/// for the writes that arrive while a compaction is pending.
+/// The maximum bytes of old key versions that do not count towards the quota. Automatic compaction
+/// frees old versions when the store nears its quota, and this exemption lets writes continue in
+/// the meantime.
 ///
-/// It has a limit because the compaction may never happen: only the leader proposes one, and its
-/// settings may differ from this member's.
+/// The exemption is limited, because the compaction may never happen. Only the leader proposes
+/// compactions, and the leader's settings may differ from this member's.
 const LAG_BYTES: usize = 64 << 20;
 
 /// The size of the v3 history above which compaction is urgent, if the store is also near its
@@ -58,9 +59,12 @@ impl Core {
         })
     }
 
-    /// Proposes a log entry that compacts or frees old v3 versions, without waiting for the next
-    /// tick. Does so only if compacted versions are still in memory, or the store is nearing its
-    /// quota.
+    /// Proposes a log entry that reclaims the memory of old v3 key versions, without waiting for
+    /// the next tick. Does so only in these cases:
+    ///
+    /// - An earlier compaction has left versions to free. They are freed in batches, one batch per
+    ///   log entry.
+    /// - The store is nearing its quota, and an automatic compaction is urgent.
     pub(super) fn hasten_maintenance(&mut self, now: Duration) {
         if !self.leads() || self.maintenance_proposed.is_some() {
             return;
@@ -80,11 +84,11 @@ impl Core {
         }
     }
 
-    /// Returns how many `Maintain` log entries to propose. Each entry frees one batch of compacted
-    /// key versions.
+    /// Returns how many `Maintain` log entries to propose. A compaction only makes old key versions
+    /// obsolete, and each `Maintain` entry then frees one batch of them.
     ///
-    /// If there is a backlog, returns enough entries to free twice as many versions as were written
-    /// since the last call. Freeing thus outpaces any write rate.
+    /// Normally returns 1. While obsolete versions remain, adds enough entries to free twice as
+    /// many versions as were written since the last call, so that freeing outpaces any write rate.
     pub(super) fn count_steps(&mut self) -> usize {
         let (behind, revision) = self.applier.with_store(|store| {
             let keyspace = store.keyspace();

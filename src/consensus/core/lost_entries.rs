@@ -17,8 +17,10 @@ use crate::cluster::MemberId;
 use crate::consensus::message::{Body, Message, RaftKind, RaftMessage};
 
 /// The number of election timeouts for which a member stays out of elections after finding a partly
-/// written record at the end of its log. The delay gives it time to learn from other members
-/// whether it had acknowledged that record.
+/// written record at the end of its log.
+///
+/// That record may have held committed entries. The delay lets peers report their commit index, so
+/// that the member detects such a loss before it votes.
 const ABSTENTION_TIMEOUTS: u32 = 3;
 
 /// How long this member must be without a leader before it reports that its Raft log lacks
@@ -34,7 +36,7 @@ pub(super) struct KnownEntries {
     /// The term and index of the last entry known to be committed. If this member's log has lost
     /// that entry, the term is only a lower bound.
     committed: (u64, u64),
-    /// The time until which this member does not vote.
+    /// The time until which this member does not vote (see `ABSTENTION_TIMEOUTS`).
     abstains_until: Duration,
     /// The time of the next error message about missing Raft entries. The message is printed only
     /// while there is no leader.
@@ -54,10 +56,11 @@ impl Core {
         }
     }
 
-    /// Returns whether the log has all entries known to be committed.
+    /// Returns whether the log has all entries known to be committed, which a member needs in order
+    /// to campaign.
     ///
-    /// After startup with a torn WAL record, returns false for a while, to give peers time to
-    /// report which entries were committed.
+    /// A torn WAL record at startup may mean that entries were lost. In that case, returns false
+    /// for a while, to give peers time to report which entries were committed.
     pub(super) fn is_log_whole(&self) -> bool {
         self.last_entry() >= self.known_entries.committed && !self.abstains()
     }
@@ -102,8 +105,9 @@ impl Core {
     pub(super) fn check_for_losses(&mut self, from: MemberId, message: &mut RaftMessage) -> bool {
         match message.kind {
             RaftKind::Heartbeat => {
-                // Allow this member to vote again. The heartbeat carries the leader's commit index,
-                // so the member can now tell whether it has lost entries.
+                // A member that may have lost entries abstains from voting at startup. End that
+                // period, because the heartbeat carries the leader's commit index, which shows
+                // whether entries are missing.
                 self.known_entries.abstains_until = Duration::ZERO;
                 self.report_lost_entries(from, message);
             }
@@ -151,7 +155,8 @@ impl Core {
             );
         }
 
-        // Lower the commit index, because the raft crate panics if it is beyond the end of the log.
+        // Replace the heartbeat's commit index with this member's own. The raft crate panics on a
+        // commit index that is beyond the end of the local log.
         heartbeat.commit = self.raft.raft.raft_log.committed;
         if heartbeat.term == self.term() {
             let rejection = RaftMessage {
@@ -170,9 +175,12 @@ impl Core {
         }
     }
 
-    /// Inspects a follower's response to an append, and returns whether to pass it on to the raft
-    /// crate. If the follower has lost entries that it had acknowledged, resets its progress so
-    /// that they are sent again.
+    /// Checks whether a follower has rejected an append because it lost entries that it had
+    /// acknowledged. If so, resets the leader's record of that follower's progress, so that the
+    /// entries are sent again.
+    ///
+    /// Returns whether to pass the response on to the raft crate. Only a stale rejection is
+    /// withheld, because it would cause a needless resend.
     fn check_rejection(&mut self, from: MemberId, response: &RaftMessage) -> bool {
         let is_current = response.reject && response.term == self.term() && self.leads();
 

@@ -26,9 +26,9 @@ const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Number of election timeouts for which a leader tries to transfer leadership when its own removal is requested.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
-/// The number of election timeouts that this member must spend without a leader before it accepts a
-/// peer's claim that it is a clone. A clone runs on a copy of another running member's data
-/// directory.
+/// The number of election timeouts that this member must spend without a leader before it stops as
+/// a suspected clone. The suspicion comes from a peer, which reports that another process is
+/// running with this member's id.
 const COPY_TIMEOUTS: u32 = 5;
 
 /// The timestamps that this member uses to decide whether the other members are alive.
@@ -77,7 +77,8 @@ impl PeerActivity {
         self.last_heard.insert(from, now);
     }
 
-    /// Returns when a member was last heard from, unless that was more than `period` before the last tick.
+    /// Returns the time of the last message from member `id`. Returns `None` if there was no
+    /// message, or if it arrived more than `period` before the last tick.
     pub(super) fn heard_within(&self, id: MemberId, period: Duration) -> Option<Duration> {
         let heard = *self.last_heard.get(&id)?;
         (heard + period >= self.last_tick).then_some(heard)
@@ -223,7 +224,8 @@ impl Core {
     /// Queues the removal of at most one member: one that has been unreachable for too long, or a
     /// surplus member if the cluster is larger than `activeSize`.
     ///
-    /// Does nothing in a cluster that was created from etcd 3's options or data.
+    /// Does nothing in a cluster that was created from etcd 3's options or data, because only
+    /// operators may change that cluster's members.
     fn remove_one_member(&mut self, now: Duration) {
         if self.applier.with_store(Store::is_etcd3) {
             return;
@@ -254,7 +256,8 @@ impl Core {
         self.changes.add(ClusterChange::Remove(id), None, now);
     }
 
-    /// Queues a change of the membership, if this member leads.
+    /// Queues a change of the membership. Sends an error to `response` instead if this member is
+    /// not the leader, or if a learner to be promoted has not caught up.
     pub(super) fn request_change(
         &mut self,
         change: ClusterChange,
@@ -435,12 +438,16 @@ impl Core {
         self.removed
     }
 
-    /// Returns whether to trust a report from member `by` that another process is running with this
-    /// member's id. The report is trusted only if `by` is a voter, and this member has had no
-    /// leader for `COPY_TIMEOUTS` election timeouts.
+    /// Returns whether this member must stop because it runs on a copy of another member's data
+    /// directory. Called when member `by` reports that another process is running with this
+    /// member's ID.
+    ///
+    /// The report is trusted only if `by` is a voter, and this member has had no leader for
+    /// `COPY_TIMEOUTS` election timeouts.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
-        // Check for a leader both in Raft and in `raft_status`, which can lag behind Raft.
-        // `led_since` marks the loss of the leader only once `raft_status` shows no leader.
+        // `led_since` is the time at which `raft_status.leader` last changed, and `raft_status` can
+        // lag behind Raft. Require both to show no leader, because only then is `led_since` the
+        // time at which the leader was lost.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
         let leaderless = now.saturating_sub(self.raft_status.led_since);
         !has_leader

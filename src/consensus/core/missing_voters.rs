@@ -57,9 +57,9 @@ impl Core {
 
     /// Returns whether this leader may expire keys and leases.
     ///
-    /// Raft's quorum counts only the voters that have joined. To prevent split brain while some
-    /// initial voters are missing, the leader must have heard recently from a majority of all
-    /// voters, joined or not.
+    /// Raft's quorum ignores initial voters that have not joined yet, but those voters could be
+    /// serving as a second cluster. To prevent split brain, the leader must have heard recently
+    /// from enough voters to form a majority even with the missing voters included in the total.
     pub(super) fn may_expire(&self, now: Duration) -> bool {
         let has_responded = |size| {
             let liveness = self.liveness(now);
@@ -112,8 +112,10 @@ impl Core {
     }
 
     /// Delays the writes in `batch` until a majority of all voters has confirmed this leader
-    /// through a read-index query. "All voters" includes the initial voters that have not joined
-    /// yet.
+    /// through a read-index query.
+    ///
+    /// Raft's own quorum is not enough, because it ignores the initial voters that have not joined
+    /// yet. Those voters could be serving as a second cluster.
     pub(super) fn hold_writes(&mut self, batch: Vec<Forwarded>) {
         if !self.may_reach_full_quorum() {
             return self.writes.mark_unsent(batch.iter().map(|write| write.id));
@@ -126,9 +128,9 @@ impl Core {
         self.reads.add_query(self.settings.member, context);
     }
 
-    /// Queues the writes that were waiting for proof that enough voters are reachable. `context`
-    /// comes from the read-index query that gave the proof, and encodes the number of the last
-    /// batch to queue.
+    /// Queues the writes that `hold_writes` delayed, now that a read-index query has shown that
+    /// enough voters are reachable. `context` is the query's ID, which is also the sequence number
+    /// of the last batch of writes to release.
     pub(super) fn release_writes(&mut self, context: &[u8], now: Duration) {
         let last = context.try_into().map_or(0, u64::from_be_bytes);
         let held = &mut self.full_quorum.held;

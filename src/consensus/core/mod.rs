@@ -435,14 +435,15 @@ impl Core {
         }
     }
 
-    /// Returns whether this member may start an election. The raft crate must not be ticked
-    /// otherwise. Returns false in three cases:
+    /// Returns whether this member may start an election. If not, the raft crate must not be
+    /// ticked, because a tick can start one. Returns false in three cases:
     ///
     /// - A snapshot is being installed. The raft crate would read entries that the snapshot has
     ///   replaced.
     /// - This member is not the leader, and committed entries may be missing from its log.
-    /// - This member is the only voter, is not yet the leader, and has unsynced entries. It would
-    ///   win at once, skipping the sync that normally precedes a vote request.
+    /// - This member is the only voter, is not yet the leader, and has unsynced entries. A
+    ///   candidate normally syncs its log before it requests votes. A sole voter requests none, so
+    ///   it would become leader with entries that are not on disk.
     fn may_campaign(&self) -> bool {
         let alone = self.applier.configuration().voters == [self.settings.member.get()];
         self.installing.is_none()
@@ -533,8 +534,9 @@ impl Core {
 
     /// Publishes the result of comparing store hashes with the other members.
     ///
-    /// A mismatch marks this member as diverged. If a majority agrees on a different hash, this
-    /// member is also marked for replacement.
+    /// A mismatch marks this member as `diverged`. If a majority agrees on a different hash, this
+    /// member's store is taken to be damaged, and `outvoted` is set too. That flag tells the server
+    /// to replace this member once the others have a quorum without it.
     fn record_agreement(&mut self, agreement: Agreement) {
         self.raft_status.diverged = agreement != Agreement::Same || self.has_conflict;
         if agreement == Agreement::Damaged && !self.raft_status.outvoted {

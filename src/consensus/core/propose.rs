@@ -65,9 +65,9 @@ impl Core {
 
     /// Queues commands for proposal.
     ///
-    /// While some of the cluster's initial voters have not joined, Raft's quorum may be a minority
-    /// of all voters. To prevent split brain, the leader then holds the commands until a majority
-    /// of all voters has responded.
+    /// Raft counts only the voters that have joined. While some of the cluster's initial voters are
+    /// missing, Raft's quorum may therefore be a minority of all voters. To prevent split brain,
+    /// the leader then holds the commands until a majority of all voters has answered a heartbeat.
     pub(super) fn propose_commands(&mut self, commands: Vec<Forwarded>, now: Duration) {
         if self.leads() && self.full_quorum_size().is_some() {
             self.hold_writes(commands);
@@ -167,7 +167,8 @@ impl Core {
         }
     }
 
-    /// Queues the first of these log entries that is due:
+    /// Queues a log entry that advances the cluster's clock, by which TTLs and leases are measured.
+    /// Chooses the first of these entries that is due:
     ///
     /// 1. `Expire`, if a v2 key's TTL has run out.
     /// 2. `SetWallClock`, if the stored offset between cluster time and wall time needs correcting.
@@ -180,9 +181,9 @@ impl Core {
             return;
         }
 
-        // If an earlier proposal is still in flight, look for the first TTL deadline after its
-        // timestamp. Do not wait for that proposal to be applied, because a stalled disk on the
-        // leader would then delay later expiries.
+        // Find the next TTL deadline that needs an `Expire`. If this function's previous proposal
+        // is still in flight, skip the deadlines up to its timestamp. Do not wait for that proposal
+        // to be applied, because a stalled disk on the leader would then delay later expiries.
         let proposed = self.clock_proposed;
         let (has_deadlines, next, written, zero) = self.applier.with_store(|store| {
             let first = store.next_deadline();

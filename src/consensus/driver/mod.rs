@@ -87,7 +87,6 @@ pub fn wall_clock() -> WallTime {
     WallTime::from_nanos(nanos)
 }
 
-/// Returns the current wall-clock time minus `elapsed`.
 fn wall_clock_before(elapsed: Duration) -> WallTime {
     let nanos = u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX);
     WallTime::from_nanos(wall_clock().as_nanos().saturating_sub(nanos))
@@ -135,9 +134,10 @@ impl<O: Outbox> Driver<O> {
 
     /// Waits for the next input, and runs any ticks that fall due meanwhile.
     ///
-    /// A leader ticks on time. Other members may tick up to half a period early or late, so that
-    /// one wakeup handles both the tick and the leader's heartbeat. A longer delay would be
-    /// mistaken for a pause of the process.
+    /// A leader ticks on time. Other members may tick up to half a tick interval early or late, so
+    /// that one wakeup handles both the tick and the leader's heartbeat. They must not tick later
+    /// than that, because the core takes a long gap between ticks to mean that the process was
+    /// paused.
     async fn wait(
         &mut self,
         next_tick: &mut Duration,

@@ -148,7 +148,8 @@ impl Start {
                 Ok(reason) => wait_for_log(closed).await.map(|()| reason),
                 failed => failed,
             };
-            // Ignore the error, because `Running` may have been dropped.
+            // Ignore a send error, which only means that the `Running` handle was dropped and
+            // nobody waits for the result.
             let _ = end.send(ended);
         });
         Ok(Running { inputs, ended })
@@ -163,7 +164,7 @@ pub(in crate::consensus) fn watch_tasks(inputs: InputSender) -> WatchTasks {
     })
 }
 
-/// Waits until the WAL thread has ended.
+/// Waits up to `CLOSE_WAIT_MAX` for the WAL thread to end. A timeout is only logged.
 async fn wait_for_log(closed: WalClosed) -> Result<(), DriverError> {
     match tokio::time::timeout(CLOSE_WAIT_MAX, closed).await {
         Ok(Ok(closed)) => closed.map_err(DriverError::Disk),

@@ -15,9 +15,11 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// The number of watchers to wake in one event-loop iteration, for each millisecond that the
-/// previous iteration took. Scaling with time keeps heavy request traffic from starving watchers.
-/// Streams and long polls are counted separately.
+/// The rate at which watchers are woken, per millisecond. Each event-loop iteration multiplies this
+/// rate by the duration of the previous iteration. A fixed number per iteration would starve
+/// watchers when heavy request traffic makes the iterations long.
+///
+/// The rate applies separately to streams and to long polls.
 const SLICE: usize = 16;
 
 /// Maximum number of watchers to wake per event-loop iteration. Long polls and streams are counted
@@ -58,9 +60,11 @@ struct Collected {
     wakes: Arc<Wakes>,
 }
 
-/// Calls `send`, and defers any thread wakeups until `send` returns. Without this, the first woken
-/// thread often preempts the current thread before all responses are sent. Calls must not be
-/// nested.
+/// Calls `send`, which sends responses to waiting tasks of the kind `waiter`. Wakes those tasks'
+/// threads only after `send` returns, because the first woken thread would often preempt this
+/// thread before all responses are sent.
+///
+/// Calls must not be nested.
 pub(crate) fn batch_wakeups(waiter: Waiter, send: impl FnOnce()) {
     BATCH.set(Some((waiter, Vec::new())));
     send();

@@ -6,8 +6,9 @@
 //!   refused earlier.
 //! - Any other failed write or sync ends the process. A retry is unsafe, because the page cache may
 //!   have dropped the dirty pages.
-//! - When the log is idle or the member stops, the thread appends a *witness* record, which proves
-//!   that all earlier records were synced.
+//! - When the log is idle or the member stops, the thread writes a *witness* record, which proves
+//!   that all earlier records were synced. Without it, later damage to the last records would be
+//!   mistaken for a torn write.
 //! - No write is acknowledged after the log has been moved or deleted.
 
 use std::sync::Arc;
@@ -153,8 +154,9 @@ fn run<D: Disk>(
     }
 }
 
-/// Appends a WAL record that marks the preceding entries as synced, so that later damage to them
-/// can be detected. Does nothing if they are already marked, or if the disk is full.
+/// Appends a WAL record that marks the preceding entries as synced. Without it, later damage to the
+/// last entries would be mistaken for a write that a crash interrupted. Does nothing if the entries
+/// are already marked, or if the disk is full.
 fn write_witness<D: Disk>(wal: &mut Wal<D>) -> Result<(), StorageError> {
     match wal.write_witness() {
         Err(StorageError::Full { .. }) => Ok(()),

@@ -17,20 +17,22 @@ use crate::wal::Configuration;
 /// Maximum number of queued membership changes. Further changes are refused with [`Refusal::Busy`].
 const CHANGES_MAX: usize = 64;
 
-/// The time after which the replacement of a member is assumed to be abandoned. A replacement
-/// normally takes only seconds. While it is in progress, the leader gives no other member
-/// permission to stop.
+/// The time after which the replacement of a damaged member is assumed to be abandoned. A
+/// replacement normally takes only seconds.
+///
+/// A damaged member asks the leader for permission before it stops to be replaced. To protect the
+/// quorum, the leader allows only one replacement at a time.
 const STOPPING_MAX: Duration = Duration::from_secs(20);
 
-/// The channel that receives the result of a membership change.
 pub(crate) type ChangeResponder = oneshot::Sender<Result<(), Refusal>>;
 
 /// The leader's queue of membership changes.
 pub(crate) struct Changes {
     cluster: ClusterId,
     waiting: VecDeque<Waiting>,
-    /// The last member that the leader allowed to stop in order to be replaced, and when. No other
-    /// member gets that permission until the replacement is done or `STOPPING_MAX` has passed.
+    /// The last member that the leader allowed to stop in order to be replaced, and when. This
+    /// field makes members stop one at a time: no other member gets permission until that member
+    /// has left the Raft configuration or `STOPPING_MAX` has passed.
     stopping: Option<(MemberId, Duration)>,
     proposed: Option<Proposed>,
 }
@@ -250,7 +252,6 @@ impl Changes {
         }
     }
 
-    /// Refuses the change at the front of the queue.
     pub(crate) fn refuse_next(&mut self, refusal: Refusal) {
         if let Some(waiting) = self.waiting.pop_front() {
             respond(waiting.responder, Err(refusal));

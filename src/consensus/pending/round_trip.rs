@@ -20,7 +20,7 @@ const SATURATED_ROUND_TRIPS: u32 = 4;
 /// in flight.
 pub(crate) const HOLD_MAX: Duration = Duration::from_millis(10);
 
-/// The minimum recent round-trip time to a quorum.
+/// The shortest round-trip time that was recently measured between this member and a quorum.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct RoundTrip {
     window_start: Duration,

@@ -17,7 +17,8 @@ use crate::fleet::rollout::state::RecordUpdate;
 pub struct Condition {
     /// The value that the key must currently have (`prevValue`).
     pub value: Option<Bytes>,
-    /// The `modifiedIndex` that the file must have. As in etcd 0.4, 0 matches any index.
+    /// The `modifiedIndex` that the key must currently have (`prevIndex`). As in etcd 0.4, 0
+    /// matches any index.
     pub index: Option<u64>,
 }
 
@@ -27,7 +28,7 @@ pub enum Command {
     /// Create a key or directory, or replace an existing key (`PUT`). An existing directory is
     /// never replaced.
     Set {
-        /// The key to create or replace.
+        /// The key to create or replace. Missing parent directories are created too.
         path: Path,
         /// The new node's content: a value or a directory.
         content: Content,
@@ -72,22 +73,22 @@ pub enum Command {
         path: Path,
         /// The value or index that the node must have, if any.
         condition: Condition,
-        /// The new time to live; none for no limit.
+        /// The new time to live, or `None` if the node should never expire.
         ttl: Option<Duration>,
     },
     /// Replace a key's value if the condition holds. With an empty condition, a missing key is
     /// created.
     CompareAndSwap {
-        /// The key of the file to replace.
+        /// The key whose value is replaced. It must not be a directory.
         path: Path,
-        /// The value or index that the file must have.
+        /// The `prevValue` or `prevIndex` that the key must match.
         condition: Condition,
         /// The value to write if the condition holds.
         value: Bytes,
         /// The new time to live. With `None`, the key never expires.
         ttl: Option<Duration>,
     },
-    /// Remove a file. Removing a directory requires `directory` or `recursive`.
+    /// Remove a key. Removing a directory requires `directory` or `recursive`.
     Delete {
         /// The key to remove, which must exist and must not be the root.
         path: Path,
@@ -144,7 +145,8 @@ pub enum Command {
     },
     /// Remove one member and add another atomically, in a single log entry.
     ReplaceMember {
-        /// The id of the member that leaves.
+        /// The id of the member to remove. Its alarms are cleared, and its commands that are still
+        /// in flight are skipped.
         old: MemberId,
         /// The new member. It usually has the same name as the member that leaves.
         member: Member,
@@ -300,7 +302,7 @@ pub(crate) enum LogEntry {
         id: Option<CommandId>,
         command: mvcc::Submission,
     },
-    /// The renewal of several leases.
+    /// A batch of v3 lease renewals from one client stream.
     Renewals {
         stamp: ClusterTime,
         id: Option<CommandId>,

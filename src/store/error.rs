@@ -10,7 +10,7 @@ pub struct Error {
     pub code: Code,
     /// The `cause` field of the response, which is usually the affected key.
     pub cause: String,
-    /// The store's index when the error occurred.
+    /// The store's index when the error occurred, sent as `X-Etcd-Index` and in the response body.
     pub index: u64,
 }
 
@@ -33,9 +33,10 @@ pub enum Code {
     /// The key does not match the request's `prevValue` or `prevIndex`. Also used when an
     /// administrative command, such as a change of roles, conflicts with the current state.
     TestFailed = 101,
-    /// The node is a directory, and a file is required.
+    /// The request needs a key that holds a value (a "file" in etcd's terms), but the key is a
+    /// directory.
     NotFile = 102,
-    /// The node is a file, and a directory is required.
+    /// The request needs a directory, but the key holds a value.
     NotDirectory = 104,
     /// A key cannot be created because it already exists, for example with `prevExist=false`.
     NodeExists = 105,
@@ -55,7 +56,7 @@ pub enum Code {
     PrevValueRequired = 201,
     /// A TTL that is not a whole number of seconds from 0 to 9223372036.
     TtlNotANumber = 202,
-    /// An index that is not a number below 2^64.
+    /// A `prevIndex` or `waitIndex` that is not an unsigned 64-bit integer.
     IndexNotANumber = 203,
     /// An update that has neither a value nor a TTL.
     ValueOrTtlRequired = 204,
@@ -66,7 +67,7 @@ pub enum Code {
     InvalidForm = 210,
     /// The request has `refresh=true` and also a value. A refresh may change only the TTL.
     ValueOnRefresh = 211,
-    /// `refresh=true` without a TTL.
+    /// The request has `refresh=true`, but no new TTL to give the key.
     TtlRequiredOnRefresh = 212,
     /// The cluster could not process the request: there is no leader, or too many requests are pending.
     RaftInternal = 300,
@@ -108,7 +109,6 @@ impl Code {
         Self::RulesChanged,
     ];
 
-    /// Converts a numeric `errorCode`. Returns `None` for an unknown number.
     pub(super) fn from_number(number: u64) -> Option<Self> {
         Self::ALL
             .into_iter()

@@ -83,7 +83,6 @@ impl FleetRecords {
         self.revision() > 1
     }
 
-    /// Returns whether `host` appears in the rollout and drain records.
     pub(crate) fn has_host(&self, host: &str) -> bool {
         match self {
             Self::Legacy(records) => records.has_host(host),
@@ -175,7 +174,6 @@ impl FleetRecords {
         }
     }
 
-    /// Returns the host whose failure halted the rollout, or `None` if the rollout is not halted.
     pub(crate) fn find_halting_host(&self, group: &Group) -> Option<&str> {
         match self {
             Self::Legacy(records) => {

@@ -4,8 +4,11 @@ use super::{Interest, Path, SCAN_MAX, Store};
 use crate::api::Api;
 
 impl Store {
-    /// Returns the index or revision of a key's last write or removal at or before `limit`, or `None` if the watch
-    /// history has no such change. If this store has not caught up to `limit` yet, returns `limit`.
+    /// Returns the index or revision of a key's last write or removal at or before `limit`. Returns
+    /// `None` if the watch history has no such change.
+    ///
+    /// If this store has not caught up to `limit`, it may lack the change. The result is then
+    /// `limit`, as an upper bound.
     pub(crate) fn find_last_change(&self, api: Api, key: &str, limit: u64) -> Option<u64> {
         match api {
             Api::V2 if limit <= self.index => self.find_last_event(key, limit),

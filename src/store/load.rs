@@ -7,7 +7,7 @@ use super::{ClusterTime, Error, History, Path, Store, Value, reserved};
 use crate::access::Rules;
 use crate::access::ranges::Grants;
 
-/// A file or directory imported from etcd.
+/// A v2 key or directory imported from etcd.
 pub(crate) struct LoadedNode<'a> {
     /// The key's value; `None` for a directory.
     pub(crate) value: Option<&'a str>,

@@ -114,7 +114,8 @@ pub struct Store {
 /// The item counts and byte sizes of a store's keys and event history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Size {
-    /// The number of keys and directories.
+    /// The number of keys and directories in the v2 tree, including the root. v3 keys are not
+    /// counted.
     pub keys: usize,
     /// The total size of all keys and values, in bytes. It includes old v3 versions, plus a fixed
     /// overhead for each v3 version and lease.

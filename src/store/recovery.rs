@@ -40,13 +40,15 @@ pub(crate) enum BumpError {
 }
 
 impl Store {
-    /// Advances the index and the revision by a large fixed amount, and clears the history.
+    /// Advances the index and the revision by a large fixed amount, and clears the event history. A
+    /// recovery does the same if the wall clock is unusable.
     pub fn skip_indices(&mut self) {
         self.skip_to(WallTime::default());
     }
 
     /// Advances the index and the revision after a recovery, and clears the event history. Hosts in
-    /// rollouts are assumed to be applying a change until they report again.
+    /// rollouts are assumed to be applying a change until they report again, because they may have
+    /// begun one that the recovered data lacks.
     ///
     /// The new index is `now` in microseconds. That exceeds every earlier index, because a cluster
     /// handles fewer than one write per microsecond. It is also small enough to be exact as a JSON
@@ -82,14 +84,14 @@ impl Store {
         choose_revision(current, self.read_wall_clock(), now.as_nanos())
     }
 
-    /// Returns the ID after which an empty audit log starts numbering its records. It is 0 unless
-    /// the cluster was restored or recovered.
+    /// Returns the ID after which an empty audit log starts numbering its records. The result is 0
+    /// unless the cluster was restored or recovered.
     ///
     /// A backup from below cluster version 5 has no audit log. The original cluster may have
-    /// started a log later, though, and its IDs must not be reused.
+    /// started one after the backup, and the restored cluster must not reuse those IDs.
     ///
-    /// To skip those IDs, the result is derived from the store index, which a restore sets from the
-    /// wall clock.
+    /// A restore sets the store index to the wall time. Converting that time to an ID gives a
+    /// number above the IDs used before.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
         (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
     }
@@ -99,7 +101,8 @@ impl Store {
         (self.wall_clock_zero.as_nanos()).saturating_add(self.clock.as_nanos())
     }
 
-    /// Adds `count` to the revision, and compacts the keyspace at the new revision.
+    /// Adds `count` to the v3 revision, for a restore with `--bump-revision`. All earlier revisions
+    /// then count as compacted.
     ///
     /// # Errors
     ///
@@ -125,9 +128,12 @@ impl Store {
     }
 }
 
-/// Chooses the v3 revision from which a recovered store continues. `current` is the revision of the
-/// recovered data, and `written` is the time of its last write. `written` and `now` are in Unix
-/// nanoseconds.
+/// Chooses the v3 revision from which a recovered store continues. It must exceed every revision
+/// that clients have seen, even those that are missing from the recovered data, so it is derived
+/// from the wall clock.
+///
+/// `current` is the revision of the recovered data, and `written` is the time of its last write.
+/// `written` and `now` are in Unix nanoseconds.
 fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let read_clock = |time: u64| time.saturating_sub(REVISION_EPOCH) / REVISION_NANOS;
     let (by_clock, limit) = if current < REVISION_ROUNDED {
@@ -143,9 +149,9 @@ fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let revision = if by_clock > current {
         by_clock
     } else {
-        // The clock-based revision is too low, so start from `current`. Also add the time since the
-        // last write, converted to revisions, so that recovering the same data again later gives a
-        // higher revision.
+        // The revision derived from the clock is not above `current`, so jump ahead of `current` by
+        // `SKIPPED` instead. Also add the time since the last write, converted to revisions. If the
+        // same data is recovered again later, it then gets a higher revision.
         skipped.saturating_add(read_clock(now).saturating_sub(read_clock(written)))
     };
     if revision < limit { revision } else { skipped }

@@ -36,7 +36,7 @@ pub struct Comparison {
 pub enum Test {
     /// The key has exactly this value. A directory never matches.
     Value(Bytes),
-    /// The key exists and has this modifiedIndex.
+    /// The key exists, and was last changed at this store index (its `modifiedIndex`).
     Index(u64),
     /// The key exists (true), or is absent (false).
     Exists(bool),
@@ -49,7 +49,7 @@ pub enum Operation {
     Get(Path),
     /// Create a node or overwrite a key's value, as [`Command::Set`](super::Command::Set) does.
     Set {
-        /// The key to create or replace.
+        /// The key to create or replace. An existing directory is never replaced.
         path: Path,
         /// The new node's content: a value or a directory.
         content: Content,
@@ -79,7 +79,8 @@ pub enum Operation {
 /// The response to a transaction: which branch ran, and what its operations returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionResult {
-    /// Whether all comparisons held.
+    /// Whether all comparisons held. If so, the `then` branch ran, and if not, the `otherwise`
+    /// branch.
     pub succeeded: bool,
     /// The result of each operation; a read is an event with [`Action::Get`](super::Action::Get).
     pub results: Vec<Arc<Event>>,

@@ -1,4 +1,4 @@
-//! Commands that change users and roles.
+//! Applies the commands that change users and roles.
 
 use std::sync::Arc;
 
@@ -40,9 +40,9 @@ impl Store {
         };
 
         let mut changed = self.clone();
-        // If the role's v2 paths already reflect the change, update only its v3 ranges. Release
-        // 0.2.0 did not update the v3 ranges, so this lets an operator repair a role by repeating
-        // the change.
+        // Release 0.2.0 changed a role's v2 paths without updating its v3 ranges. An operator can
+        // repair the role by repeating the change. To allow that, update only the v3 ranges if the
+        // v2 paths already reflect the change.
         let created = !self.access.has_paths_of(change) && changed.change_rules(change)?;
         (changed.set_permissions(role, ranges)).map_err(|_| Refusal::TooMany)?;
         *self = changed;

@@ -63,7 +63,8 @@ impl Store {
         matching.map(|node| self.remove_node(Action::CompareAndDelete, path, &node))
     }
 
-    /// Returns the file at `path`. Fails if the file is missing or does not satisfy `condition`.
+    /// Returns the node at `path`. Fails if the node is missing, is a directory, or does not
+    /// satisfy `condition`.
     pub(super) fn matching(&self, path: &Path, condition: &Condition) -> Result<Node, Error> {
         let node = self.tree.find(path, self.index)?;
         let Some(value) = &node.value else {
@@ -82,7 +83,7 @@ impl Store {
 }
 
 impl Condition {
-    /// Returns whether the condition is empty, and so matches any file.
+    /// Returns whether the condition requires neither a value nor an index, and so always holds.
     pub(super) fn is_empty(&self) -> bool {
         self.wanted_value().is_none() && self.wanted_index().is_none()
     }

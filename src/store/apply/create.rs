@@ -21,7 +21,7 @@ pub(super) enum Existing {
 }
 
 impl Store {
-    /// Creates a node at a key that does not exist.
+    /// Creates a node and any missing parent directories. Fails if the key already exists.
     pub(super) fn create(
         &mut self,
         path: &Path,

@@ -5,7 +5,8 @@ use crate::store::state::counters::Counter;
 use crate::store::tree::node::Node;
 
 impl Store {
-    /// Removes a file or a directory. `directory` permits removing an empty directory, and `recursive` any directory.
+    /// Removes a key or a directory. With `directory`, an empty directory may be removed. With
+    /// `recursive`, any directory may be removed.
     pub(super) fn delete(
         &mut self,
         path: &Path,

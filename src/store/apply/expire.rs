@@ -10,7 +10,8 @@ use crate::store::state::counters::Counter;
 pub const EXPIRE_MAX: usize = 1000;
 
 impl Store {
-    /// Removes the nodes whose deadline has passed, the earliest first, each as a separate change.
+    /// Removes up to `EXPIRE_MAX` nodes whose deadline has passed, the earliest first. Each removal
+    /// is a separate change.
     pub(super) fn expire(&mut self, events: &mut Vec<Arc<Event>>) {
         for _ in 0..EXPIRE_MAX {
             let due = self.tree.next_deadline();

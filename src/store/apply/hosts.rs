@@ -21,7 +21,8 @@ impl Store {
         Ok(self.no_change_response(Action::Update))
     }
 
-    /// Changes the enrolled hosts. On an error, nothing is changed.
+    /// Applies a change to the enrolled hosts, such as an enrolment or a revocation. On an error,
+    /// nothing is changed.
     pub(crate) fn change_hosts(&mut self, change: &HostChange) -> Result<(), HostRefusal> {
         let withdrawals = self.hosts.withdrawals;
         match change {

@@ -147,7 +147,7 @@ impl Store {
     }
 }
 
-/// Encodes a member's client and peer URLs as the value of its key.
+/// Encodes a member's client and peer URLs as the value of the key `/_etcd/machines/NAME`.
 fn addresses(member: &Member) -> Bytes {
     let client = utf8_percent_encode(&member.client_url, ESCAPED);
     let peer = utf8_percent_encode(&member.peer_url, ESCAPED);

@@ -227,9 +227,11 @@ impl Store {
         self.applied.contains(id)
     }
 
-    /// Returns whether `command`, which was authorized before it was proposed, is still authorized.
-    /// The access rules must be unchanged, and the key must not hold the kind of node that
-    /// `check.absent` forbids.
+    /// Returns whether `command`, which was authorized before it was proposed, is still authorized
+    /// now that it is applied.
+    ///
+    /// The access rules must be unchanged. A permission can also depend on whether the key is a
+    /// value or a directory, so the key must not have become the kind that `check.absent` forbids.
     fn still_allows(&self, check: Check, command: &Command) -> bool {
         let node = || command.path().and_then(|path| self.tree.get(path));
         let is_absent = match check.absent {
@@ -308,7 +310,6 @@ impl Store {
         Ok(Some(Outcome::Event(self.publish(event, events))))
     }
 
-    /// Adds `event` to the watch history, and appends it to `events` for delivery to watchers.
     fn publish(&mut self, event: Event, events: &mut Vec<Arc<Event>>) -> Arc<Event> {
         let event = Arc::new(event);
         debug_assert_eq!(event.index(), self.index, "a change is the newest");

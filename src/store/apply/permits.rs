@@ -26,9 +26,9 @@ impl Store {
         self.update_origin();
     }
 
-    /// Drops all join permits (member IDs reserved for hosts that have yet to join), so that a
-    /// one-member cluster can start from this data. Keeps the record of whether the cluster came
-    /// from etcd 3.
+    /// Drops all join permits (member IDs reserved for hosts that have yet to join). A one-member
+    /// cluster that starts from this data then does not wait for those hosts. Keeps the record of
+    /// whether the cluster came from etcd 3.
     pub(crate) fn drop_permits(&mut self) {
         let is_marked = self.is_etcd3();
         self.permits = Permits::default();
@@ -126,8 +126,9 @@ impl Store {
         match change {
             PermitChange::Put(permit) => {
                 let before = self.permits.by_id.insert(permit.id, permit.clone());
-                // The leader issues new join permits only when no initial voter is missing. A new
-                // permit therefore shows that the cluster is fully formed.
+                // `Etcd3Incomplete` means that some of the cluster's initial voters have not
+                // joined. The leader issues a new join permit only when none of them is missing, so
+                // a new permit ends that state.
                 if before.is_none() && self.permits.origin == Origin::Etcd3Incomplete {
                     self.permits.origin = Origin::Etcd3;
                 }

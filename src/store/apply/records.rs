@@ -167,9 +167,10 @@ impl Store {
         Err(self.refuse_record_entry())
     }
 
-    /// Applies a change to the rollout and drain records, without advancing the store index. The
-    /// result shows only whether the change was accepted: the returned `Event` or `Error` is a
-    /// placeholder.
+    /// Applies a change to the rollout and drain records, without advancing the store index.
+    ///
+    /// Returns `Ok` if the change was accepted. No key is written, so the returned `Event` or
+    /// `Error` is only a placeholder.
     pub(super) fn apply_record_change(&mut self, change: &Change) -> Result<Event, Error> {
         if let Ok((records, verdict)) = self.try_record_change(change) {
             self.records = FleetRecords::Legacy(records);

@@ -11,7 +11,8 @@ use crate::store::state::counters::Counter;
 use crate::store::tree::node::Node;
 
 impl Store {
-    /// Updates the TTL of an existing node, and the value if it is a file. A missing `value` empties the file.
+    /// Replaces the TTL of an existing key or directory. For a key, also replaces the value, which
+    /// becomes empty if `value` is `None`.
     pub(super) fn update(
         &mut self,
         path: &Path,
@@ -80,7 +81,6 @@ impl Store {
         Ok(node.clone())
     }
 
-    /// Changes the TTL of `node`, and keeps its value.
     fn change_ttl(
         &mut self,
         action: Action,

@@ -114,9 +114,8 @@ impl Store {
         let author = undone.undo_as.ok_or(ChangeRefusal::UndoDenied(id))?;
         let request = UndoRequest {
             id,
-            // Allow the undo to remove all keys of a prefix. This is safe, because it restores the
-            // state before the change. Hosts that have not applied the change are still running
-            // without those keys.
+            // Without `force`, an undo is refused if it would remove all keys of a prefix. Removing
+            // them is safe here, because the hosts ran without those keys before the change.
             force: true,
             message: String::from("automatic undo after a failure"),
         };

@@ -19,7 +19,6 @@ pub(super) struct StoredKey {
     pub(super) is_temporary: bool,
 }
 
-/// The rights of a caller in one keyspace.
 pub(super) enum KeyRights<'a> {
     Nothing,
     V2(&'a Rules, Subject<'a>),
@@ -54,8 +53,10 @@ impl StoredKey {
     }
 }
 
-/// Returns the diff between two versions of a key, or `None` if their values are equal. The
-/// equality test treats a version with a TTL or a lease as if the key did not exist.
+/// Returns the diff between two versions of a key, or `None` if their values are equal.
+///
+/// The audit log does not track keys with a TTL or a lease. The equality test therefore treats such
+/// a version as if the key did not exist.
 pub(super) fn compare(
     key: ByteString,
     before: Option<StoredKey>,
@@ -134,7 +135,6 @@ impl Store {
         self.hosts.admits(caller) && self.access.allows(caller, Need::ChangeCluster, "")
     }
 
-    /// Returns the current v2 index or v3 revision, depending on `api`.
     pub(super) fn position_in(&self, api: Api) -> u64 {
         match api {
             Api::V2 => self.index,
@@ -152,8 +152,10 @@ impl Store {
         }
     }
 
-    /// Returns the keys below a prefix, except hidden keys and keys with a TTL or a lease. Each key
-    /// or directory visited decrements `budget`. Returns `None` if the budget runs out.
+    /// Returns the keys below `prefix` that `etcdctl apply` manages: all except hidden keys and
+    /// keys with a TTL or a lease.
+    ///
+    /// Each key or directory visited decrements `budget`. Returns `None` if the budget runs out.
     pub(super) fn list_owned(
         &self,
         api: Api,

@@ -82,7 +82,8 @@ impl AuditLog {
         &self.head.prefixes[api as usize].tracked
     }
 
-    /// Returns whether one of these keys is below a secret prefix.
+    /// Returns whether any of `keys` is below a prefix to which a keys file with `secret: true` has
+    /// been applied.
     pub(super) fn has_secret(&self, api: Api, keys: &[KeyDiff]) -> bool {
         let secret = &self.head.prefixes[api as usize].secret;
         keys.iter().any(|diff| secret.find(&diff.key).is_some())
@@ -222,8 +223,9 @@ impl Store {
         record.id = self.audit.last_id;
         record.index = self.position_in(record.api);
         if !self.has_coordinator() {
-            // Omit `since` below cluster version 6, which introduced the coordinator. Members
-            // running 0.3.0 lack the field, and all members must encode the record identically.
+            // Omit `since` below cluster version 6, which is what `has_coordinator` tests for. The
+            // cluster may then include members of release 0.3.0, which lack the field, and all
+            // members must encode the record identically.
             record.since = None;
         }
 

@@ -118,9 +118,11 @@ impl Store {
         self.audit.keep_result(command.token, result);
     }
 
-    /// Writes the keys of the change that `record` plans. Before writing, stores two facts in
-    /// `record`: the current index or revision, and which of the old values were written by an
-    /// authenticated user.
+    /// Applies the key changes that `record` lists. First saves two facts in `record`:
+    ///
+    /// - The index or revision just before the change.
+    /// - Which of the old values were written by an authenticated user, so that an undo can restore
+    ///   that status.
     pub(super) fn write_keys(
         &mut self,
         record: &mut AuditRecord,

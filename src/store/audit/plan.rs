@@ -161,12 +161,14 @@ impl Store {
                 let restored = diff.before.as_ref().map(StoredKey::from_value);
                 match compare(diff.key.clone(), current, restored) {
                     Some(inverse) => keys.push(inverse),
-                    // The undo would remove this key, but the key has gained a TTL or a lease since
-                    // it was created. Report that as a conflict.
+                    // `compare` treats a key with a TTL or a lease as missing. So the original
+                    // change created this key, and the key has since gained a TTL or a lease.
+                    // Report a conflict instead of removing the key.
                     None if diff.before.is_none() => changed.push(diff.key),
                     // The original change rewrote the key with the same value, just to mark the
-                    // value as having an authenticated author. Undo that by writing the value
-                    // again, which clears the mark.
+                    // value as having an authenticated author. An undo restores the previous mark
+                    // of each key that it writes, so include this key although its value stays the
+                    // same.
                     None if diff.is_rewrite() => keys.push(diff),
                     None => {}
                 }

@@ -7,7 +7,8 @@ pub(super) struct PrefixSet {
     starts: Vec<String>,
 }
 
-/// Returns whether `key` is `prefix` or a key below it.
+/// Returns whether `key` is `prefix` or a key below it. Only whole components match, so `/ab` is
+/// not below `/a`.
 pub(super) fn is_at_or_below(key: &[u8], prefix: &str) -> bool {
     (key.strip_prefix(prefix.as_bytes())).is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
 }

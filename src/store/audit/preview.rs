@@ -116,9 +116,10 @@ impl Store {
                 }
 
                 if record.undoes.is_some() {
-                    // An undo restores an earlier value, so keep searching for the record that
-                    // wrote that value. Until that record is found, attribute the key to the keys
-                    // file that owns its prefix.
+                    // This record is an undo, which only restored an earlier value. Keep searching
+                    // for the older record that first wrote the value. In case the search finds
+                    // none, attribute the key to the `etcdctl apply` file that owns the key's
+                    // prefix.
                     let file = known.find_file(&key.to_text(), 0);
                     owners.extend(file.map(|file| (key.clone(), file.to_owned())));
                 } else {

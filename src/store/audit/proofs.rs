@@ -1,10 +1,10 @@
 //! Authorship proofs: evidence that an authenticated caller wrote a key's current value while
-//! access control was on.
+//! access control was on. Hosts require this evidence before they run a hook that is defined in a
+//! key.
 //!
 //! Proofs exist from cluster version 6 on, and are created only for keys whose changes the audit
-//! log records. A proof covers one version of its key, so a later write invalidates the proof
-//! unless that write renews it. Proofs are stored separately from the audit records, and outlive
-//! them.
+//! log records. A proof covers one version of its key, so each later write needs a new proof.
+//! Proofs are stored separately from the audit records, and outlive them.
 
 use std::collections::BTreeSet;
 
@@ -121,7 +121,10 @@ impl Store {
     }
 
     /// Records for each written key whether its value has an authenticated author. Used for writes
-    /// other than `apply` and `undo`. Returns the keys whose previous value had such an author.
+    /// other than `apply` and `undo`.
+    ///
+    /// Returns the keys whose previous value had an authenticated author, so that an undo can
+    /// restore that status along with the value.
     pub(super) fn prove_write(
         &mut self,
         api: Api,
@@ -181,8 +184,9 @@ impl Store {
 
     /// Returns whether the current access rules forbid anonymous writes to `key`.
     ///
-    /// If they do, whoever writes the key must be authenticated. This inference is needed because
-    /// the log entry of a v2 write does not identify its caller.
+    /// The store uses this to record whether a value has an authenticated author. The log entry of
+    /// a v2 write does not identify its caller, but if anonymous writes are forbidden, the caller
+    /// must have been authenticated.
     fn excludes_guests(&self, api: Api, key: &ByteString) -> bool {
         if !self.access.enabled {
             return false;

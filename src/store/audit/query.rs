@@ -13,7 +13,6 @@ use crate::api::Api;
 use crate::fleet::history::{HistoryEntry, HistoryPage, HistoryQuery, TrackedPrefix};
 use crate::store::{Path, Store};
 
-/// Number of records returned if a query sets no limit.
 const DEFAULT_LIMIT: usize = 100;
 
 /// Maximum number of keys listed when a record is shown without values.

@@ -27,9 +27,12 @@ impl Store {
     fn reaches_tracked_path(&self, mut command: &Command) -> bool {
         let tracked = self.audit.tracked(Api::V2);
         let is_within = |path: &Path| tracked.find(path.text().as_bytes()).is_some();
-        // Check whether `path` is inside a tracked prefix, or is an ancestor of one. The ancestor
-        // test compares bytes, so it wrongly treats `/a` as an ancestor of `/ab`. That is harmless:
-        // the write's author is then stored in the Raft log unnecessarily.
+        // Check whether `path` is inside a prefix that the change history tracks, or is an ancestor
+        // of one.
+        //
+        // The ancestor test compares bytes, so it wrongly treats `/a` as an ancestor of `/ab`. A
+        // false match is harmless. Its only effect is that the write's Raft entry names the author,
+        // as the entries of tracked writes do.
         let overlaps = |path: &Path| {
             let key = path.text().as_bytes();
             is_within(path)
@@ -171,11 +174,10 @@ impl Store {
         Ok(outcome)
     }
 
-    /// Builds an audit record that lists the keys that will expire with `directory`. Includes only
-    /// keys whose changes the history tracks.
+    /// Builds the audit record for setting a TTL on `directory`. The record lists the keys that
+    /// will expire with the directory, if the audit log tracks them.
     ///
-    /// The record is made when the TTL is set rather than at expiry, so that it can name the user
-    /// responsible.
+    /// The record is made now rather than at expiry, so that it can name the user who set the TTL.
     fn describe_directory_ttl(&self, directory: &Path) -> AuditRecord {
         let tracked = self.audit.tracked(Api::V2);
         let below = self.tree.below(directory);

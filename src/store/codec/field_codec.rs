@@ -31,7 +31,6 @@ pub(crate) fn content(reader: &mut Reader<'_>) -> Result<Content, Malformed> {
     Ok(option(reader)?.map_or(Content::Directory, Content::Value))
 }
 
-/// Appends an optional byte string: a presence flag, then the bytes if present.
 pub(crate) fn put_option(out: &mut Vec<u8>, value: Option<&[u8]>) {
     out.push(u8::from(value.is_some()));
     if let Some(value) = value {
@@ -44,7 +43,6 @@ pub(crate) fn option(reader: &mut Reader<'_>) -> Result<Option<Bytes>, Malformed
     reader.flag()?.then(|| reader.value()).transpose()
 }
 
-/// Appends an optional TTL: a presence flag, then seconds and nanoseconds if present.
 pub(crate) fn put_ttl(out: &mut Vec<u8>, ttl: Option<Duration>) {
     out.push(u8::from(ttl.is_some()));
     if let Some(ttl) = ttl {

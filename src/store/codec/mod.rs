@@ -94,7 +94,8 @@ pub fn decode_command(body: &[u8]) -> Result<Command, Malformed> {
 ///
 /// # Errors
 ///
-/// [`Malformed`]: the bytes are not the result of [`entry`] with a valid body.
+/// [`Malformed`]: the bytes are not a valid log entry, or the entry is not a plain command of
+/// cluster version 1.
 pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
     match decode_entry(bytes)? {
         LogEntry::Command(stamped) => Ok(stamped),

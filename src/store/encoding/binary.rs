@@ -33,7 +33,6 @@ pub(crate) fn put_length(out: &mut Vec<u8>, length: usize) {
     put_number(out, length as u64);
 }
 
-/// Appends a length-prefixed byte string.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_length(out, bytes.len());
     out.extend_from_slice(bytes);
@@ -44,7 +43,6 @@ pub(crate) fn put_path(out: &mut Vec<u8>, path: &Path) {
     put_bytes(out, path.text().as_bytes());
 }
 
-/// Appends a member id as a little-endian `u64`.
 pub(crate) fn put_member_id(out: &mut Vec<u8>, id: MemberId) {
     out.extend_from_slice(&id.get().to_le_bytes());
 }
@@ -74,7 +72,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the number of unread bytes.
     pub(crate) fn left(&self) -> usize {
         self.rest.len()
     }
@@ -88,7 +85,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the next `count` bytes, or fails if fewer remain.
     pub(crate) fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
         let (taken, rest) = self.rest.split_at_checked(count).ok_or(SHORT)?;
         self.rest = rest;
@@ -174,7 +170,6 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads a member id, which must be nonzero.
     pub(crate) fn member_id(&mut self) -> Result<MemberId, Malformed> {
         MemberId::new(self.fixed()?).ok_or(Malformed("a member's id is zero"))
     }

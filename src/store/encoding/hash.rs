@@ -2,7 +2,6 @@
 
 use twox_hash::XxHash3_64;
 
-/// Returns the 64-bit XXH3 hash of `bytes`.
 pub(crate) fn bytes(bytes: &[u8]) -> u64 {
     XxHash3_64::oneshot(bytes)
 }

@@ -38,7 +38,6 @@ enum Record<'a> {
     History(&'a Store),
     /// An event of the v2 watch history.
     Event(&'a Event),
-    /// An encoded part of the audit log.
     Audit(Bytes),
     V3(mvcc::image::Record<'a>),
 }

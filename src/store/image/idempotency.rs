@@ -15,7 +15,6 @@ const ERROR: u8 = 0;
 const EVENT: u8 = 1;
 const TRANSACTION: u8 = 2;
 
-/// Appends a request's idempotency key, time and fingerprint, followed by its cached response.
 pub(super) fn put_request(out: &mut Vec<u8>, request: &AnsweredRequest) {
     put_bytes(out, &request.key);
     put_number(out, request.time.as_nanos());

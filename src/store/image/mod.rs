@@ -24,5 +24,4 @@ pub use encode::{CHUNK_BYTES, encode};
 pub(super) use hash::hash_request;
 pub(crate) use outline::Outline;
 
-/// The magic bytes that identify a serialized store.
 const MAGIC: &[u8; 8] = b"oxestore";

@@ -43,7 +43,6 @@ impl Store {
         }
     }
 
-    /// Fails unless `caller` may carry out `operation`.
     pub(crate) fn authorize(&self, caller: &Principal, operation: &Operation) -> Result<(), Error> {
         let rights = self.rights(caller)?;
         let is_permitted = rights.is_all()

@@ -7,8 +7,9 @@ use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
 
-/// The number of changes at which a block is complete. A block can hold more, because a revision is
-/// never split. A watch that starts in the middle of a block scans up to about this many changes.
+/// The number of changes after which a new block of the change history begins. A block can exceed
+/// this number, because a revision is never split. A watch that starts in the middle of a block
+/// scans up to about this many changes.
 const BLOCK_CHANGES: usize = 1024;
 
 /// A keyspace's change history, split into blocks of consecutive revisions that watches can search

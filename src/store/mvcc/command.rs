@@ -43,7 +43,7 @@ pub enum Operation {
         range: KeyRange,
         permission: Option<Permission>,
     },
-    /// Records the v3 URL of a member, or removes it.
+    /// Records the URL of a member's `-v3-addr` listener, or removes the URL if `url` is `None`.
     Announce {
         member: MemberId,
         url: Option<String>,
@@ -188,7 +188,6 @@ impl Op {
             && !self.any(&|op| matches!(op, Self::Range(range) if !range.serializable))
     }
 
-    /// Returns whether this operation or any nested operation satisfies `test`.
     fn any(&self, test: &impl Fn(&Self) -> bool) -> bool {
         test(self) || matches!(self, Self::Txn(txn) if txn.ops().any(|op| op.any(test)))
     }

@@ -212,8 +212,9 @@ impl Tally {
         let is_put = !version.is_tombstone();
         let (is_added, is_removed) = match version.mod_revision.cmp(&swept) {
             Ordering::Less => (true, false),
-            // Use a set to count each key only once. Testing `version == 1` would not work at
-            // revision `swept`, because compaction may have freed the key's earlier versions.
+            // A key is normally counted at the put that created it (`version == 1`). For a key
+            // written at revision `swept`, compaction may have freed that first put. Count any put
+            // at this revision instead, and use a set to count each key only once.
             Ordering::Equal if is_put => (self.put_at_sweep.insert(version.key.clone()), false),
             Ordering::Equal => (false, self.put_at_sweep.remove(&version.key)),
             Ordering::Greater => (version.version == 1, !is_put),

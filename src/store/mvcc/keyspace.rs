@@ -77,8 +77,9 @@ pub(super) struct Versions {
     past: OrdMap<Bytes, Vector<Arc<KeyValue>>>,
 }
 
-/// The key changes of a run of consecutive revisions, sorted for searching: first the puts by key,
-/// then the deletions by key. Each change is paired with its position before sorting.
+/// The changes in one block of the change history, sorted so that a watch can search for its key
+/// range. The puts come first and the deletions second, each ordered by key. The `usize` is a
+/// change's position before sorting, which lets the watch restore the original order.
 pub(super) type SortedChanges = Vec<(usize, Arc<KeyValue>)>;
 
 /// The v3 keys with their history. A clone is cheap, and does not see later changes.
@@ -211,7 +212,6 @@ impl Keyspace {
         self.compacted
     }
 
-    /// Returns whether any key currently exists in `range`.
     pub(crate) fn has_keys(&self, range: &KeyRange) -> bool {
         self.versions.current(range).next().is_some()
     }
@@ -307,7 +307,8 @@ impl Keyspace {
         self.live_bytes + self.past_bytes
     }
 
-    /// Returns the bytes of old versions, which a compaction can free.
+    /// Returns the total size of the keys' old versions, in bytes. A compaction can free this
+    /// space.
     pub(crate) fn past_bytes(&self) -> usize {
         self.past_bytes
     }
@@ -358,8 +359,9 @@ impl Keyspace {
         let end = match self.marks.get_max() {
             Some(&(end, _)) if now <= end => end,
             Some(_) | None => {
-                // Drop the (time, revision) pairs in `marks` that are older than `RETENTION`. Keep
-                // the newest such pair, because automatic compaction compacts up to its revision.
+                // `marks` maps times to revisions. Automatic compaction uses it to find the newest
+                // revision that is older than `RETENTION`. Drop the entries before that revision,
+                // because they are no longer needed.
                 while (self.marks.keys().nth(1)).is_some_and(|end| now.since(*end) >= RETENTION) {
                     self.marks = self.marks.without_min().1;
                 }

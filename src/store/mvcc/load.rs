@@ -55,9 +55,11 @@ impl Store {
         Ok(())
     }
 
-    /// Returns a hash of the current v3 keys, the users and the roles. It omits the history and the
-    /// password hashes, because both can differ between etcd members. (Each etcd 3.4 member salts
-    /// passwords independently.)
+    /// Returns a hash of the current v3 keys, the users and the roles. It is used to check that the
+    /// hosts of an etcd cluster have imported the same data.
+    ///
+    /// The hash omits the history and the password hashes, because both can differ between healthy
+    /// etcd members. Each etcd 3.4 member salts passwords independently.
     pub(crate) fn hash_loaded(&self) -> u64 {
         let keys = self
             .v3

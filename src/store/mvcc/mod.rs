@@ -88,7 +88,6 @@ impl State {
 }
 
 impl Store {
-    /// Returns whether the cluster version allows the v3 API.
     pub(crate) fn has_v3(&self) -> bool {
         self.version >= ClusterVersion::V3
     }
@@ -108,7 +107,7 @@ impl Store {
         &self.v3.grants
     }
 
-    /// Returns the URL that a member announced for its `-v3-addr`.
+    /// Returns the URL of a member's `-v3-addr` listener, if the member has published one.
     pub(crate) fn v3_url(&self, member: MemberId) -> Option<&str> {
         self.v3.urls.get(&member).map(String::as_str)
     }

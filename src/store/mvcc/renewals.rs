@@ -1,7 +1,7 @@
-//! Two additional ways to renew v3 leases:
+//! Renews v3 leases in batches or by key. An ordinary renewal names a single lease by its ID.
 //!
-//! - Many leases in one log entry, from cluster version 4 on.
-//! - By naming a key that is attached to the lease, instead of the lease ID.
+//! - A batch renews many leases in one log entry, and needs cluster version 4 or later.
+//! - A renewal by key renews the lease that the key is attached to.
 
 use bytes::Bytes;
 

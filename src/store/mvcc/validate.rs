@@ -13,7 +13,8 @@ const TOTAL_OPS_MAX: usize = 4096;
 /// The number of operations and comparisons that a transaction may still contain, across all nesting levels.
 struct Budget {
     ops: usize,
-    /// Remaining comparisons of key ranges. They are limited because each may scan all keys while the store is locked.
+    /// The number of key range comparisons that are still allowed. They are limited because each
+    /// may scan all keys while the store is locked.
     compared_ranges: usize,
 }
 

@@ -16,8 +16,9 @@ const SCAN_CHANGES: usize = 1000;
 /// Soft limit on the bytes of events in one watch response. The response ends at the next revision boundary.
 const RESPONSE_BYTES: usize = 256 << 10;
 
-/// The fixed cost of a binary search in one block of the change history, expressed as a number of
-/// changes. Both this cost and the changes found count towards the limit `SCAN_CHANGES`.
+/// The fixed amount that one binary search counts towards the work limit `SCAN_CHANGES`, in
+/// addition to the changes that it finds. A watch uses such a search to find its keys in a block of
+/// history without examining every change.
 const SEARCH_CHANGES: usize = 20;
 
 /// The parameters with which a client creates a v3 watch, corresponding to etcd's
@@ -101,7 +102,7 @@ struct Step {
 }
 
 impl WatchStream {
-    /// Opens a stream without watches.
+    /// Opens a stream, and registers it in `index`. The stream has no watches yet.
     pub fn new(index: Arc<WatchIndex>) -> Self {
         let id = index.lock().add_stream();
         Self {
@@ -161,9 +162,10 @@ impl WatchStream {
         self.watches.insert(id, watch);
 
         if self.progress.is_some() {
-            // Make the pending progress notification report the current revision. A client resumes
-            // all its watches from the reported revision, so an older revision would replay events
-            // from before this watch was created.
+            // The client has requested a progress notification that has not been sent yet. Make it
+            // report the current revision. A client that reconnects resumes all its watches from
+            // the reported revision, so an older one would replay events from before this watch was
+            // created.
             self.request_progress(latest);
         }
         Ok(id)
@@ -193,9 +195,10 @@ impl WatchStream {
         (self.watches.iter()).map(|(id, watch)| (*id, &watch.spec.range))
     }
 
-    /// Queues the watches that have unread changes, and registers `waker` for later changes.
+    /// Adds the watches that have unread changes to the queue that [`WatchStream::next_notice`]
+    /// serves. Registers `waker` to be woken by later changes.
     ///
-    /// Returns a snapshot of `latest`, so that [`WatchStream::next_notice`] can run without the store's lock.
+    /// Returns a snapshot of `latest`, so that `next_notice` can run without the store's lock.
     pub fn sync(&mut self, latest: &Keyspace, waker: &Waker) -> Keyspace {
         let marks = (self.index.lock_at(latest)).take(self.id, self.has_backlog(), waker);
         for (id, first_unseen) in marks {
@@ -238,8 +241,11 @@ impl WatchStream {
         let cursor = watch.cursor.take()?;
 
         // If compaction has freed data that this watch needs, read from a copy of the keyspace that
-        // was kept from before the compaction. The copy is needed even at `cursor == swept`: that
-        // revision's changes remain, but their previous values (`prev_kv`) are gone.
+        // was kept from before the compaction.
+        //
+        // `swept` is the revision up to which data has been freed. A watch at exactly that revision
+        // needs the copy too: the revision's changes remain, but their previous values (`prev_kv`)
+        // are gone.
         let retained = if cursor <= synced.swept {
             self.index.lock().find_retained(self.id, cursor)
         } else {

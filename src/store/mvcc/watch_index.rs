@@ -96,7 +96,8 @@ impl WatchIndex {
     }
 
     /// Keeps a snapshot of `latest`, so that watch streams can still read the compacted changes
-    /// that are about to be freed. Stalled streams do not get the snapshot.
+    /// that are about to be freed. A stream does not get the snapshot if its client has left a
+    /// response unread for `STALLED_AFTER`.
     ///
     /// A member that is catching up can apply changes and compact them in one batch. Without the
     /// snapshot, its streams would miss those changes.

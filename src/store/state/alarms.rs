@@ -9,7 +9,7 @@ use crate::cluster::MemberId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Alarm {
-    /// The member's store has reached the quota.
+    /// The member's store has reached the size limit set by `-quota-backend-bytes`.
     Quota = 1,
     /// The member has run out of disk space, which can happen even while its store is below the
     /// quota.
@@ -44,7 +44,6 @@ impl Alarm {
         self as u8
     }
 
-    /// Decodes an alarm from its number in the log. Returns `None` for an unknown number.
     pub(crate) fn from_number(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|alarm| alarm.number() == number)
     }
@@ -75,7 +74,6 @@ impl Alarms {
         }
     }
 
-    /// Ends all alarms of a member.
     pub(crate) fn remove(&mut self, member: MemberId) {
         self.0.retain(|(other, _)| *other != member);
     }

@@ -5,14 +5,17 @@ use imbl::OrdMap;
 use crate::cluster::MemberId;
 use crate::store::CommandId;
 
-/// The maximum number of ranges in which the sequence numbers of one member's applied commands are
-/// stored. Above the limit, the two oldest ranges are merged. If a command from the gap between
-/// them arrives later, it is dropped as a duplicate.
+/// The maximum number of ranges of applied sequence numbers that are stored per member.
+///
+/// Above the limit, the two oldest ranges are merged, so the numbers between them count as applied
+/// too. If a command with one of those numbers arrives later, it is dropped as a duplicate.
 pub(crate) const RUNS_MAX: usize = 16_384;
 
-/// Maximum number of members, current or removed, whose applied commands are tracked. Above this
-/// limit, the removed member with the lowest id is evicted. If there is no removed member, the
-/// current member with the lowest id is evicted.
+/// The maximum number of members whose command ids are remembered, so that no command is applied
+/// twice. Removed members count too, because their commands may still be in flight.
+///
+/// Above this limit, the entry with the lowest member id is dropped. The entries of removed members
+/// are dropped before those of current members.
 pub(crate) const MEMBERS_MAX: usize = 1024;
 
 /// The sequence numbers of each member's applied commands, stored as ranges.
@@ -31,7 +34,9 @@ impl Applied {
             return insert(runs, id.sequence);
         }
 
-        // Mark the unused sequence number 0 as applied, because `restore` requires each member's first range to start at 0.
+        // This is the member's first command. Also mark sequence number 0, which no command uses,
+        // as applied. `restore` accepts a member's saved ranges only if the first range starts at
+        // 0.
         let mut runs = Runs::unit(0, 0);
         let new = insert(&mut runs, id.sequence);
         self.remember(id.member, runs);

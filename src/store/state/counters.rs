@@ -37,7 +37,8 @@ struct Reads {
     failed: AtomicU64,
 }
 
-/// The counters at one moment, in the order of `/v2/stats/store`.
+/// A snapshot of the operation counters. The fields are in the same order as in the
+/// `/v2/stats/store` response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
     /// Successful reads on this member since it started.

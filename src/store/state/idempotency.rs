@@ -1,7 +1,8 @@
 //! Caches responses by idempotency key, so that a retried request is not applied twice.
 //!
 //! From cluster version 2 on, the store also keeps a *receipt*: a small record that the key has
-//! been used. The receipt remains even if the response is evicted.
+//! been used. With it, a retry is still recognized after its response has been evicted from the
+//! cache.
 
 use std::sync::Arc;
 
@@ -32,7 +33,6 @@ const REQUEST_BYTES: usize = 256;
 /// An applied request with an idempotency key, and its response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AnsweredRequest {
-    /// The request's idempotency key.
     pub(crate) key: Bytes,
     /// The time at which the request was applied.
     pub(crate) time: ClusterTime,
@@ -45,7 +45,8 @@ pub(crate) struct AnsweredRequest {
 /// The recent requests with an idempotency key. A clone is cheap.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IdempotencyCache {
-    /// Two queues: one for ordinary responses, and one for large responses.
+    /// The queue of ordinary responses, then the queue of large ones. They are separate so that
+    /// large responses cannot evict ordinary ones.
     queues: [Responses; 2],
     /// The idempotency keys that were used, remembered even after their responses are evicted. `None` at cluster version 1.
     pub(crate) receipts: Option<Receipts>,
@@ -58,7 +59,7 @@ struct Responses {
     /// The requests with their hashes, oldest first.
     by_age: Vector<(Arc<AnsweredRequest>, u64)>,
     bytes: usize,
-    /// The wrapping sum of the requests' hashes.
+    /// The wrapping sum of the requests' hashes. It is part of the store hash that members compare.
     hash: u64,
 }
 
@@ -121,7 +122,6 @@ impl IdempotencyCache {
         }
     }
 
-    /// Removes the requests that are older than `AGE_MAX` at the time `now`.
     pub(crate) fn expire(&mut self, now: ClusterTime) {
         let is_old = |(request, _): &(Arc<AnsweredRequest>, u64)| now.since(request.time) > AGE_MAX;
         for queue in &mut self.queues {

@@ -18,8 +18,8 @@ pub(crate) enum Origin {
     /// The cluster was formed with etcd 3's configuration options, or from etcd 3's data.
     Etcd3,
     /// The cluster was formed from etcd 3's options or data, by a majority of its initial voters
-    /// but not all of them. Any remaining permit to join as a voter belongs to one of the missing
-    /// initial voters.
+    /// but not all of them. In this state, the entries for voters in `Permits::by_id` show which
+    /// initial voters are still missing, if any.
     Etcd3Incomplete,
 }
 

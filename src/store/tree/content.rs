@@ -1,4 +1,4 @@
-//! Defines the content of a v2 node: a file with a value, or a directory.
+//! Defines the content of a v2 node, which either holds a value or is a directory.
 
 use std::sync::Arc;
 

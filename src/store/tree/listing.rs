@@ -1,4 +1,4 @@
-//! The result of a read: a node, and the listing of a directory.
+//! The result of a v2 read: the node that was found and, for a directory, the nodes below it.
 
 use std::sync::Arc;
 

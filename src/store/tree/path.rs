@@ -177,7 +177,6 @@ impl Path {
         })
     }
 
-    /// Returns the key's text without copying it.
     pub(crate) fn shared_text(&self) -> Arc<str> {
         Arc::clone(&self.text)
     }
@@ -203,7 +202,7 @@ impl Path {
         (rest.len() > 1 && rest.starts_with('/')).then_some(rest)
     }
 
-    /// Creates a key from normalized text with `levels` components, after checking its length, depth and characters.
+    /// Validates and creates a key. `text` must already be normalized, with `levels` components.
     fn checked(text: &str, levels: usize) -> Result<Self, PathError> {
         if text.len() > PATH_BYTES_MAX {
             return Err(PathError::TooLong);

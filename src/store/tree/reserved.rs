@@ -6,13 +6,15 @@ use crate::store::{Command, Path};
 /// The directory of the members' addresses: one key per member, by name.
 pub const MACHINES: &str = "/_etcd/machines";
 
-/// The key of the cluster's settings.
+/// The key that holds the cluster's settings as JSON. Clients change them through
+/// `/v2/admin/config`, and cannot write the key directly.
 pub const CONFIG: &str = "/_etcd/config";
 
 /// The directory in which members record waiting and abandoned v3 lock requests.
 ///
-/// The store does not protect this directory as it does the other reserved keys. Instead, members
-/// refuse client writes to it before they reach the Raft log.
+/// Members write these records with ordinary `Set` commands, so the store accepts writes here,
+/// unlike for the other reserved keys. A client's write is instead refused before it reaches the
+/// Raft log.
 pub(crate) const WITHDRAWN: &str = "/_etcd/withdrawn";
 
 /// The parent directory of all reserved keys.

@@ -78,7 +78,6 @@ struct OpenNode {
     path: Path,
     modified: u64,
     created: u64,
-    /// Whether the node may have more children to fetch.
     has_more: bool,
     /// The last fetched child, after which the next batch starts.
     last: Option<Path>,

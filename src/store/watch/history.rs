@@ -23,7 +23,7 @@ const REMOVED_BYTES: usize = 40;
 /// if that empties the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HistoryLimits {
-    /// Maximum number of events to keep.
+    /// Maximum number of past v2 events that are kept for watches. The default is 100,000.
     pub events: usize,
     /// Maximum total size of the events in bytes, estimated from the lengths of their keys and
     /// values.
@@ -53,7 +53,7 @@ pub struct PastEvents {
 pub(crate) struct History {
     slots: Vector<Slot>,
     limits: HistoryLimits,
-    /// The size of the events, in bytes.
+    /// The estimated total size of the events, which is checked against `limits.bytes`.
     bytes: usize,
     /// The index of the newest event that was dropped; 0 if none was.
     dropped: u64,

@@ -14,7 +14,6 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import page
 from options import ROOT, describe_run, parse, prepare_parser
 from tables import median_with_spread, table
 
@@ -27,7 +26,7 @@ WORKLOADS, CLIENTS = ("get", "put"), 64
 
 
 def parse_arguments():
-    parser = prepare_parser(__doc__)
+    parser = prepare_parser(__doc__, has_page=False)
     add = parser.add_argument
     add("--roles", action="store_true", help="compare a role with ${host} and a plain one")
     add("--workers", type=int, default=200, help="simulated workers that enrol at once")
@@ -36,8 +35,6 @@ def parse_arguments():
     args = parse(parser)
     rounds, duration = (11, 1) if args.roles else (7, 2)
     args.rounds, args.duration = args.rounds or rounds, args.duration or duration
-    if args.write and args.duration < duration:
-        parser.error(f"--write needs turns of at least {duration} s")
     return args
 
 
@@ -146,8 +143,6 @@ def main():
     parts.append(f"{describe_run(args)} {args.rounds} interleaved turns of {args.duration:g} s for each side.")
     report = "\n\n".join(parts)
     print(report)
-    if args.write:
-        page.replace(ROOT / "docs", "enrolment.py --roles" if args.roles else "enrolment.py", report)
 
 
 if __name__ == "__main__":

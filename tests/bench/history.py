@@ -15,7 +15,6 @@ import traceback
 from pathlib import Path
 from subprocess import TimeoutExpired
 
-import page
 from options import ROOT, describe_run, parse, prepare_parser
 from tables import median_with_spread, number, table
 
@@ -34,7 +33,7 @@ APPLIES, PARTS = 5, 20
 
 
 def parse_arguments():
-    parser = prepare_parser(__doc__)
+    parser = prepare_parser(__doc__, has_page=False)
     add = parser.add_argument
     add("--baseline", type=Path, required=True, help="folder with the etcd of 0.2.0")
     add("--apis", nargs="+", default=["v2", "v3"], help="keyspaces; v3 needs examples/grpc-load")
@@ -173,8 +172,6 @@ def main():
     report = table(["measurement", "first", "second", "ratio"], [row for row, _ in results])
     report += f"\n\n{describe_run(args)} Three members (one for the bounds), 64 clients, {args.rounds} turns of {args.duration:g} s."
     print(report)
-    if args.write:
-        page.replace(ROOT / "docs", "history.py", report)
     if missed := [row[0] for row, is_met in results if not is_met]:
         sys.exit(f"targets missed: {'; '.join(missed)}")
 

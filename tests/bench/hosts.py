@@ -17,8 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
 
-import page
-from options import ROOT, describe_run, parse, prepare_parser
+from options import describe_run, parse, prepare_parser
 from tables import median_with_spread, table
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
@@ -59,7 +58,7 @@ class Result:
 
 
 def parse_arguments() -> argparse.Namespace:
-    parser = prepare_parser(__doc__)
+    parser = prepare_parser(__doc__, has_page=False)
     add = parser.add_argument
     add("--baseline", type=Path, required=True, help="folder with an etcd without reports, built alike")
     add("--workers", type=int, nargs="+", default=[20, 200], help="numbers of simulated workers")
@@ -223,8 +222,6 @@ def main() -> None:
     report = table([*head, "log entries", "view complete after a leader kill, s"], rows)
     report += f"\n\n{describe_run(args)}"
     print(report)
-    if args.write:
-        page.replace(ROOT / "docs", "hosts.py", report)
     if missed := list(list_missed(results)):
         sys.exit("\n".join(missed))
 

@@ -133,12 +133,15 @@ def judge_growth(args, processes):
 
 def main():
     args = parse_arguments()
+    if args.steady and args.write:
+        sys.exit("the page has no table for --steady; run it without --write")
+
     with tempfile.TemporaryDirectory(dir=args.dir) as folder, Processes(Path(folder).absolute()) as processes:
         report, misses = (judge_growth if args.steady else compare)(args, processes)
     report += f"\n\n{describe_run(args)}"
     print(report)
     if args.write:
-        page.replace(ROOT / "docs", "kubernetes.py --steady 60" if args.steady else "kubernetes.py", report)
+        page.replace(ROOT / "docs", "kubernetes.py", report)
     if misses:
         sys.exit(f"above the limit: {'; '.join(misses)}")
 

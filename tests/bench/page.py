@@ -49,7 +49,7 @@ def format_report(results):
 def write(docs, results):
     """Replace the measured part of the page, and its plots."""
     parts = [tables.format_cases(results, CAPACITY), tables.format_peers(results),
-             "Host: {host}. {rounds} rounds.".format(**results.about), *results.notes, plots.write(docs, results)]
+             "Host: {host}. Rounds: {rounds}.".format(**results.about), *results.notes, plots.write(docs, results)]
     replace(docs, "compare", "\n\n".join(filter(None, parts)))
 
 

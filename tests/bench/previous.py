@@ -16,7 +16,6 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import history
-import page
 from options import ROOT, describe_run, parse, prepare_parser
 from tables import median_with_spread, table
 
@@ -156,7 +155,7 @@ MEASUREMENTS = {"writes": compare_writes, "bare": compare_bare, "announced": com
 
 
 def main():
-    parser = prepare_parser(__doc__)
+    parser = prepare_parser(__doc__, has_page=False)
     parser.add_argument("--baseline", type=Path, required=True, help="folder with the programs of the previous release")
     parser.add_argument("--rounds", type=int, default=3, help="each has 1 announced rollout, 4 bare ones, and 20 turns of writes")
     parser.add_argument("--only", nargs="+", choices=MEASUREMENTS, default=list(MEASUREMENTS), help="measurements")
@@ -172,8 +171,6 @@ def main():
     report = table(["measurement", "previous release", "this release", "ratio"], [row for row, _ in results])
     report += f"\n\n{describe_run(args)}"
     print(report)
-    if args.write:
-        page.replace(ROOT / "docs", "previous.py", report)
     if missed := [row[0] for row, is_met in results if not is_met]:
         sys.exit(f"targets missed: {'; '.join(missed)}")
 

@@ -1,9 +1,10 @@
 //! The status of the scheduled backups of this host.
 //!
-//! `etcd-backup.service` records each result itself, so even a backup that was killed or could not
-//! start is recorded. It uses two files:
+//! The status comes from two files. The unit `etcd-backup.service` writes them, rather than the
+//! backup command, so they also cover a command that was killed or could not start:
 //!
-//! - `.last-result` holds systemd's result, and the maximum backup age (in hours, or with a unit).
+//! - `.last-result` holds systemd's result, and the maximum backup age (in hours, or with a time
+//!   unit).
 //! - `.last-success` is touched after each successful backup.
 
 use std::io::{self, ErrorKind};

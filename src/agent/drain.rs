@@ -1,8 +1,9 @@
 //! Tracks whether this host is drained (taken out of service), so that announcers can withdraw
 //! their keys and lock holders can stop their commands.
 //!
-//! The state normally comes from the local daemon, which is also the only source of this host's
-//! name. While that daemon is down or has no quorum, the other members are queried by host name.
+//! The drain state normally comes from the local daemon. While that daemon is down or has no
+//! quorum, this module queries the other members instead. That requires this host's name, which
+//! only the local daemon can provide.
 
 use std::future::pending;
 use std::pin::pin;
@@ -22,7 +23,7 @@ use crate::host::stderr::{self, escape_controls};
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout of a long poll for drain changes. The daemon normally responds within 30 s. Each
-/// call to [`DrainWatch::confirm`] restarts the timeout.
+/// confirmation that the drains are unchanged restarts the timeout (see [`DrainWatch::confirm`]).
 const POLL_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The delay before retrying a failed request. It is also the minimum interval between two checks
@@ -81,9 +82,9 @@ pub(crate) struct DrainWatch {
     /// The name of this host, once it is known. The mutex also lets only one drain check run at a
     /// time, so that an older result cannot replace a newer result.
     name: Mutex<Option<String>>,
-    /// The revision at which any host's drain last changed. The daemon includes this revision in
-    /// its response to each TTL renewal of the announced key. An unchanged revision confirms that
-    /// `state` is still current, which saves reading it again.
+    /// The revision at which any host's drain last changed, as last passed to [`Self::confirm`]. As
+    /// long as the confirmed revision stays the same, `state` is current and need not be read
+    /// again.
     confirmations: watch::Sender<u64>,
     /// A guard that prints the "drain has no effect" warning only once. `None` suppresses the warning.
     warning: Option<Once>,
@@ -127,8 +128,8 @@ impl Daemon {
         matches!((cluster_id, daemon_id), (Some(cluster_id), Some(daemon_id)) if cluster_id != daemon_id)
     }
 
-    /// Fetches this host's drain state from the local daemon. Asks another member too if the
-    /// request fails, or takes longer than `hedge`.
+    /// Fetches this host's drain state from the local daemon. If that request fails or takes longer
+    /// than `hedge`, also asks a cluster member directly.
     async fn fetch(
         &self,
         name: &mut Option<String>,
@@ -264,11 +265,12 @@ impl DrainWatch {
             .await;
     }
 
-    /// Records the revision at which the drain state of any host last changed. The daemon reports
-    /// this revision in its response to each TTL renewal.
+    /// Tells this watcher the revision at which any host's drain last changed. The daemon reports
+    /// that revision whenever it renews a key's TTL on an announcer's behalf.
     ///
-    /// A newer revision triggers a read of this host's drain state. An unchanged revision postpones
-    /// the next read, so pass only a revision that was just received.
+    /// If the revision has advanced, the watcher rereads this host's drain state. If not, it takes
+    /// its cached state as current, and postpones the next read. So pass only a revision that was
+    /// just received.
     pub(crate) fn confirm(&self, revision: u64) {
         self.confirmations.send_replace(revision);
     }
@@ -333,12 +335,12 @@ impl DrainWatch {
                     tokio::join!(poll, sleep(RETRY_AFTER));
                 }
                 Ok(Checked::Inapplicable | Checked::Hidden(_)) => sleep(UNSUPPORTED_PAUSE).await,
-                // The drain state is still unknown, and the local daemon is unreachable. Assume
-                // that the host is not drained, so that this process can go on working through
-                // other endpoints.
+                // The local daemon is unreachable, and the drain state is still unknown. Assume
+                // that the host is not drained, so that this process can work through its other
+                // endpoints.
                 //
-                // `Self::check` does not make this assumption, because its timeout may be too short
-                // to tell a slow daemon from an unreachable one.
+                // Decide this here rather than in `Self::check`, whose timeout may be too short to
+                // tell a slow daemon from an unreachable one.
                 Err(_) if daemon.is_optional && self.state() == HostState::Unknown => {
                     self.state.send_replace(HostState::Active);
                 }
@@ -349,11 +351,12 @@ impl DrainWatch {
 
     /// Long-polls the daemon until the host's drains may have changed since `revision`.
     ///
-    /// The daemon also reports the drains' revision whenever an announcer renews its TTL (see
-    /// [`Self::confirm`]). In case the poll is lost, the wait also ends if such a report shows a
-    /// newer revision, or if none arrives for [`POLL_TIMEOUT`].
+    /// Confirmations are a fallback in case the poll is lost. A confirmation is the drains' current
+    /// revision, which the daemon returns when an announcer renews its TTL (see [`Self::confirm`]).
+    /// The wait also ends if a confirmation is newer than `revision`, or if none arrives for
+    /// [`POLL_TIMEOUT`].
     ///
-    /// Set `expects_confirmations` if those reports are arriving. The poll may then stay open for
+    /// Set `expects_confirmations` if confirmations are arriving. The poll may then stay open for
     /// minutes.
     async fn wait_for_change(&self, daemon: &Client, revision: u64, expects_confirmations: bool) {
         let mut confirmations = self.confirmations.subscribe();

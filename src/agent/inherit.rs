@@ -4,8 +4,8 @@ use std::sync::OnceLock;
 
 use tokio::process::Command;
 
-/// The environment variable that decides whether `etcdctl get` reads v2 or v3 keys. It is always
-/// set to `2` for child commands.
+/// The environment variable that decides whether `etcdctl get` reads v2 or v3 keys. It is set to
+/// `2` for child commands, such as a hook's, so that they behave the same on every host.
 pub(crate) const DEFAULT_API: &str = "ETCDCTL_DEFAULT_API";
 
 /// Extra variables for child commands. They are kept here because changing this process's environment is unsafe.

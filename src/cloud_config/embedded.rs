@@ -1,6 +1,8 @@
-//! Reads a cloud-config that is embedded in the `write_files` section of user-data. This module does no I/O.
+//! Reads a cloud-config that is embedded in the `write_files` section of cloud-init's user-data.
+//! This module does no I/O.
 //!
-//! Users embed the document because cloud-init's schema does not allow a `coreos` section.
+//! Users embed oxetcd's cloud-config as a file because it has a `coreos` section, which
+//! cloud-init's schema does not allow in the user-data itself.
 
 use super::addresses::Addresses;
 use super::document::secured_files::list_items;
@@ -262,11 +264,11 @@ fn move_to(node: &mut Node, position: Position) {
     }
 }
 
-/// Selects the sections of an embedded cloud-config to process further. Only `coreos` is applied,
-/// so every other section gets a warning.
+/// Returns the `coreos` section of an embedded cloud-config, and warns that all other sections are
+/// ignored.
 ///
-/// Returns `coreos`, and also any section with an unrecognized name, so that validation can report
-/// that name.
+/// Sections with unrecognized names are returned too, but only so that validation can report those
+/// names.
 fn select_sections(inner: &Node, report: &mut Report) -> Vec<(Node, Node)> {
     let mut pairs = inner.pairs().to_vec();
     pairs.retain(|(key, _)| {

@@ -12,13 +12,14 @@ use super::report::{Position, Report};
 use super::sources::{Loaded, metadata};
 use crate::host::stderr;
 
-/// The comment that precedes each line that this program writes to `/etc/environment`. Those lines
-/// are ignored when addresses are read, because they may be left over from an earlier boot or from
-/// the image build.
+/// The comment that marks each address line that this program writes to `/etc/environment`. When
+/// this program reads addresses from that file, it skips the marked lines, because they may be left
+/// over from an earlier boot or from the image build.
 const EXPORTED: &str = "# etcd-cloudinit rewrites the next line at each boot.";
 
-/// Takes each of the host's addresses from the first source that provides it, and logs that source. The network interfaces
-/// are consulted only if `detect` is set.
+/// Determines the host's IP addresses, and logs where each came from. For each kind of address, the
+/// first source that provides it wins: the config drive, environment variables, `/etc/environment`,
+/// cloud metadata, and finally the network interfaces if `detect` is set.
 pub(super) fn choose(
     host: &Host<'_>,
     root: &Path,
@@ -80,8 +81,9 @@ pub(super) fn choose(
     chosen
 }
 
-/// Adds a line for each of `addresses` to `text`, the content of `/etc/environment`. Skips a line
-/// that the operator has already written.
+/// Returns `text`, the content of `/etc/environment`, with a line for each of `addresses`. Replaces
+/// the lines that an earlier run added, and does not duplicate a line that the operator has
+/// written.
 pub(super) fn export(text: &str, addresses: &Addresses) -> String {
     let mut text = without_exported(text);
     let operator_lines = merge_environment("", &parse_environment(&text).0);

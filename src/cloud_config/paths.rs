@@ -42,8 +42,9 @@ pub(super) const CREDENTIAL_STORE: &str = "/etc/credstore/";
 pub(super) const OTHER_CREDENTIAL_STORES: [&str; 2] =
     ["/etc/credstore.encrypted/", "/run/credstore/"];
 
-/// The file that records the name and digest of each credential written by earlier runs. Like the
-/// credentials, it survives reboots.
+/// The file that records the name and digest of each credential that `etcd-cloudinit` has written.
+/// Later runs use it to tell whether the cloud-config or an operator has changed a credential. Like
+/// the credentials, it survives reboots.
 pub(super) const CREDENTIAL_RECORD: &str = "/etc/credstore/.etcd-cloudinit";
 
 /// A marker file that exists while a run changes the host, so that the next run can detect an interruption.

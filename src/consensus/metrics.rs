@@ -116,15 +116,16 @@ impl Metrics {
         self.unsynced_since.set(encode_time(since));
     }
 
-    /// Records whether the leader reaches too few voters to serve clients, and since when. It needs
-    /// a majority of all voters, counting the initial voters that have not joined yet.
+    /// Records whether the leader reaches too few voters to serve clients, and since when. To
+    /// prevent split brain, the leader must reach a majority of all voters, including any initial
+    /// voters that have not joined yet.
     pub(super) fn set_quorum_lost(&self, is_lost: bool, now: Duration) {
         let since = is_lost.then(|| self.quorum_lost_since().unwrap_or(now));
         self.quorum_lost_since.set(encode_time(since));
     }
 
-    /// Returns the time since which the leader has reached too few voters to serve clients, or
-    /// `None` if it reaches enough.
+    /// Returns when the leader became unable to reach enough voters to serve clients, or `None` if
+    /// it reaches enough.
     ///
     /// This applies only while some of the cluster's initial voters have not joined. Raft's quorum
     /// ignores those voters. To prevent split brain, the leader needs a majority of all voters,

@@ -50,8 +50,11 @@ pub struct Settings {
     pub election_ticks: usize,
     /// A fixed election timeout in ticks that replaces the random one, to make simulations reproducible.
     pub election_ticks_fixed: Option<usize>,
-    /// The number of entries between snapshots, or `None` to disable periodic snapshots. A snapshot is postponed until the
-    /// log is at least as large as the previous snapshot.
+    /// The number of log entries between periodic snapshots, or `None` to disable them.
+    ///
+    /// Size counts too. A snapshot is postponed while the log is small compared to the previous
+    /// snapshot. It is taken early if the log is very large, or if much of the saved data is
+    /// obsolete.
     pub snapshot_every: Option<u64>,
     /// The number of log entries to keep from before a snapshot. They let a briefly disconnected
     /// follower catch up without a snapshot transfer. Fewer entries are kept if they are large.

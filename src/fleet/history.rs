@@ -120,8 +120,9 @@ pub(crate) struct ApplyRequest {
 }
 
 impl KeyDiff {
-    /// Returns whether a key without a TTL or lease is written again with the same value. The only
-    /// purpose of that write is to record a verified author for the key.
+    /// Returns whether this diff writes a permanent key (one without a TTL or lease) with the value
+    /// that it already has. Such a write serves only to mark the value as having an authenticated
+    /// author.
     pub(crate) fn is_rewrite(&self) -> bool {
         self.after.is_some()
             && self.before == self.after

@@ -72,8 +72,9 @@ pub(crate) struct HookGroup {
     pub(crate) api: Api,
     pub(crate) prefix: String,
     pub(crate) hosts: Vec<GroupHost>,
-    /// Whether hosts would trust hooks that the caller writes. They do if the cluster can record
-    /// the caller as the verified author.
+    /// Whether hosts would trust hook definitions that the caller writes. They require an
+    /// authenticated author, so the caller must be authenticated, with access control on, at
+    /// cluster version 6 or later.
     pub(crate) trusts_caller: bool,
     /// Whether callers without credentials may write below the prefix.
     pub(crate) is_open_to_guests: bool,

@@ -1,6 +1,7 @@
-//! The `!file` tag, which includes a file's content as a value.
+//! The `!file` tag of a keys file, which uses another file's content as a key's value.
 //!
-//! Paths are confined to the keys file's directory, so that a pull request cannot read CI's own files when CI runs `diff`.
+//! Paths are confined to the keys file's directory. Otherwise, a pull request could expose any file
+//! on the CI machine that runs `etcdctl diff` on it.
 
 use std::io;
 use std::path::{Component, Path};

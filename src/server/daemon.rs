@@ -173,12 +173,11 @@ impl Observed {
         }
     }
 
-    /// Waits until the daemon's role or its certificate's expiry status differs from `known`.
-    /// Ignores changes of the index and the Raft term.
+    /// Waits until the daemon's `Status` differs from `known` in its `role` or in `expired`, which
+    /// reports an expired certificate.
     ///
-    /// A worker makes this comparison only when its route to the members changes, so it may not
-    /// notice that its certificate has expired. The caller must therefore also check for expiry
-    /// periodically.
+    /// On a worker, only a change of the route to the members wakes this method. The caller must
+    /// therefore also check periodically for expired certificates.
     async fn changed(&mut self, known: &Status, tls: &Tls) {
         loop {
             self.wait_for_update().await;

@@ -24,8 +24,8 @@ pub(super) fn start(
 ) {
     let (connector, reloads) = if let Some(managed) = &tls.managed {
         // Authenticate to the members with this host's certificate. Remote clients cannot borrow
-        // that identity, because the standby forwards only requests from its local Unix socket. (A
-        // standby cannot check whether a remote client is enrolled.)
+        // that identity: a standby cannot check whether they are enrolled, so it forwards only
+        // requests from its local Unix socket.
         let mut connector = managed.tls.connector.clone();
         connector.is_required = true;
         (connector, None)

@@ -73,8 +73,9 @@ impl ManagedTls {
         }))
     }
 
-    /// Waits until this member has applied the initial access rules. Proposes them if the cluster has no rules or has
-    /// disabled access control. This method is cancel-safe.
+    /// Waits until this member's store shows that managed TLS has turned on access control. If the
+    /// cluster has not done so yet, or has since disabled access control, proposes turning it on
+    /// with `self.roles`. This method is cancel-safe.
     pub(super) async fn secure(&self, service: &Service) -> Result<(), Failure> {
         let is_secured = || service.applied().store.is_secured();
         while !is_secured() {

@@ -227,8 +227,9 @@ impl Member {
         self.membership.takeover = Some(state);
     }
 
-    /// Starts the tasks that publish this member's `-v3-addr` URL and client URLs to the cluster.
-    /// Client URLs are published only if the member has more than one.
+    /// Starts the tasks that publish this member's `-v3-addr` URL and `client_urls` to the cluster.
+    /// Client URLs are published only if there are several, because the member list already holds
+    /// one.
     pub(super) fn announce_urls(&mut self, v3_url: Option<String>, client_urls: Vec<String>) {
         let service = Service::new(self.handle(), V3Limits::default());
         let id = self.identity.id;
@@ -318,9 +319,10 @@ impl Member {
         }
     }
 
-    /// Transfers leadership if this member is the leader. Waits until a successor is elected,
-    /// because the successor needs this member's vote and its last log entries. Gives up after two
-    /// election timeouts, or after `TRANSFER_WAIT_MAX` if that is shorter.
+    /// Transfers leadership before a shutdown, if this member is the leader. Delays the shutdown
+    /// until a successor is elected, because the successor needs this member's vote and last log
+    /// entries. Gives up after two election timeouts, or after `TRANSFER_WAIT_MAX` if that is
+    /// shorter.
     pub(super) async fn transfer_leadership(&self, election_timeout: Duration) {
         let me = self.identity.id;
         let leader = || self.handle.applied().raft_status.leader;

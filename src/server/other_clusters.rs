@@ -120,9 +120,10 @@ impl OtherClusters {
         None
     }
 
-    /// Lists the other hosts that are registered with the discovery token, so that the caller can
-    /// check whether they were restored as separate clusters. Returns an empty list unless this
-    /// member was itself restored or recovered.
+    /// Lists the other hosts that are registered with the discovery token, if this member was
+    /// restored or recovered. Returns an empty list for any other member.
+    ///
+    /// The caller checks whether those hosts were restored too, and now form separate clusters.
     async fn list_registered(&self) -> Vec<Address> {
         if self.founding == Some(Founding::Forced)
             && let Ok(Some(tokens)) = super::tls::token_directory(&self.config)
@@ -212,8 +213,8 @@ impl OtherClusters {
     /// Polls the peer until it reports `state`. Returns false if that takes longer than
     /// `START_TIMEOUT`.
     ///
-    /// One poll is not enough, because a starting peer may connect to this host before it reports
-    /// itself as a member.
+    /// Called after the peer has connected to this host. One poll is not enough, because the peer
+    /// may still be starting, and not yet report itself as a member.
     async fn wait_for_state(&self, address: &Address, state: PeerState) -> bool {
         let mut backoff = PROBE_BACKOFF;
         let deadline = Instant::now() + START_TIMEOUT;
@@ -231,7 +232,7 @@ impl OtherClusters {
     /// must hold:
     ///
     /// - The member founded its cluster alone, is still the only member, and stores no client data.
-    /// - After a restart, the member would listen for a connection from the other cluster.
+    /// - Its options make it wait at startup for an existing cluster to contact it (`listen_time`).
     /// - The member can authenticate the other cluster, or is configured to trust any peer that
     ///   reaches it.
     fn may_yield(&self) -> bool {

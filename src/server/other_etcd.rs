@@ -14,8 +14,9 @@ use crate::wal::find_replaced;
 /// host.
 const LIST: &str = "OXETCD_OTHERS_LIST";
 
-/// The environment variable with the path of etcd's data directory. The package sets it only if
-/// etcd ran more recently than oxetcd.
+/// The environment variable that names the data directory of an original etcd on this host.
+/// oxetcd's package sets it only if that etcd ran more recently than oxetcd, so that `check` can
+/// refuse to start with outdated data.
 const NEWER: &str = "OXETCD_NEWER_DATA";
 
 /// Fails if an existing etcd on this host has data that oxetcd would ignore when started with the

@@ -30,8 +30,8 @@ pub(super) fn log_addresses(config: &MemberConfig, (client, peer): &(String, Str
     }
 }
 
-/// Warns if discovery is configured but new hosts have no credential to join with. A discovery
-/// token counts as a credential only if it is secret.
+/// Warns if discovery is configured but new hosts have no credential to join with. The discovery
+/// token serves as a credential only if it is secret, as with `-discovery URL#KEY`.
 pub(super) fn warn_if_closed(config: &MemberConfig, tls: &Tls) {
     let has_proof = tls.access.token.is_some()
         || !tls.access.secrets.current().is_empty()

@@ -1,7 +1,7 @@
 //! Publishes this host's status report, which `etcdctl host list` shows.
 //!
-//! A worker or standby sends its report to a member. A member keeps its own report, and saves the
-//! statuses in it to disk so that they survive a restart.
+//! A worker or standby sends its report to a member. A member keeps its own report locally, and
+//! saves its hook and service statuses to disk so that they survive a restart.
 
 use std::io;
 use std::sync::Arc;

@@ -34,9 +34,10 @@ impl Bystanders {
         }
 
         let records = by_client.entry(host.clone()).or_default();
-        // If the client's hook has restarted (`seen` is 0), forget its earlier failure so that it
-        // can try again. The operator cannot use `rollout resume` for this: that command changes
-        // only replicated records, and a client's records exist only in this member's memory.
+        // A failure normally keeps a client's hook from retrying the same values. Forget the
+        // failure if the hook has restarted (`seen` is 0), so that the operator has a way to force
+        // a retry. `rollout resume` cannot do that: it changes only replicated records, and a
+        // client's records exist only in this member's memory.
         if request.seen == 0 {
             records.rollouts.remove(&group);
         }

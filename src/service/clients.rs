@@ -57,9 +57,9 @@ impl Service {
                 cas: tls.cas().iter().map(P256Key::id).collect(),
             },
             replaces: None,
-            // Only `terms` can carry an expiry, and it needs cluster version 5. If there is an
-            // expiry, include `terms` at any version. An older cluster then refuses the change,
-            // instead of enrolling a client that never expires.
+            // `terms` needs cluster version 5, which `has_key_details` checks. If there is an
+            // expiry, include `terms` at any version, because no other field can carry it. An older
+            // cluster then refuses the change, instead of enrolling a client that never expires.
             terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
                 time,
                 expiry,

@@ -18,8 +18,8 @@ use crate::host::log_limit::RepeatFilter;
 use crate::store::Store;
 use crate::util::tick::wait_for_tick;
 
-/// The interval at which the leader looks for rollout and drain records to remove: those of revoked
-/// hosts, and those that release 0.2.0 created for clients.
+/// The interval at which the leader removes obsolete rollout and drain records. These belong to
+/// revoked hosts, or to enrolled clients, which release 0.2.0 registered in rollouts.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Service {

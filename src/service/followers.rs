@@ -104,16 +104,17 @@ fn find_progress(
         let mut behind = list_followers(store, &sender, &heard.report, is_behind);
         behind.retain(|follower| follower.follows(store, query.api, &query.key));
 
-        // If the key's last change is no longer in the history, its index is unknown. The hooks
-        // were then compared with `query.index`, which they may never reach. So assume that a hook
-        // has applied the change if it reports being up to date.
+        // `changed_at` is `None` if the key's last change is no longer in the history. In that case
+        // `is_behind` uses `query.index`, which a hook may never reach even though it has applied
+        // the change. So do not wait for the hooks that report being up to date.
         if changed_at.is_none() {
             behind.retain(|follower| !follower.is_idle);
         }
 
         if heard.is_silent() {
-            // Mark the result as incomplete if this member was down recently. The host may only seem silent because this
-            // member missed its heartbeats.
+            // Do not wait for the hooks of a host that has stopped reporting. But if this member
+            // was unavailable recently, it may just have missed the host's heartbeats, so mark the
+            // result as incomplete.
             lacks_reports |= !behind.is_empty() && !reports.can_judge_silence();
             continue;
         }

@@ -76,8 +76,9 @@ impl Service {
             .await
     }
 
-    /// Fails unless this member reaches every peer over verified TLS or loopback. On an unprotected
-    /// link, an attacker could inject a hook definition into the Raft log.
+    /// Fails unless this member reaches every peer over verified TLS or loopback. Called before
+    /// serving hook definitions to hosts, because an attacker on an unprotected link could inject a
+    /// definition into the Raft log.
     pub(crate) fn check_peers(&self, own_name: &str, tls: &Connector) -> Result<(), ChangeRefusal> {
         let store = self.applied().store.clone();
 

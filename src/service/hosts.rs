@@ -325,10 +325,9 @@ impl Service {
         let time_as_leader = self.find_time_as_leader();
         let now = Instant::now();
 
-        // Ignore the request unless this member is the leader. A follower relays the workers'
-        // check-ins that it has recorded, and the leader timestamps them on arrival. If a former
-        // leader recorded these check-ins, they would be relayed a second time and seem more recent
-        // than they are.
+        // Ignore the request unless this member is the leader. If a follower recorded the workers'
+        // check-ins from `request`, it would relay them to the leader as new ones. The leader
+        // timestamps check-ins on arrival, so they would seem more recent than they are.
         if time_as_leader.is_zero() {
             return false;
         }
@@ -383,9 +382,9 @@ impl Service {
                 return self.enrol(application).await.map(|()| None);
             }
             Err(error) => {
-                // With managed TLS, a member refuses all enrolled hosts while access control is
-                // disabled. Still record that this host is alive, because a host that seems to be
-                // gone could lose its name to another host.
+                // `Unprotected` means that access control is disabled, in which case a member with
+                // managed TLS refuses all enrolled hosts. Still record that this host is alive,
+                // because a host that seems to be gone could lose its name to another host.
                 if matches!(error, HostError::Unprotected) {
                     self.registrar()?.note_check_in(*key);
                 }
@@ -455,12 +454,12 @@ impl Service {
         found
     }
 
-    /// Returns the endorsements with which a host can later prove that it has received the current
-    /// CAs. The host needs them if its stored enrolment lists only obsolete CAs, for example after
-    /// a restore from backup.
+    /// Returns one *endorsement* per current peer secret: a MAC of `key`, the ID of a host's TLS
+    /// key.
     ///
-    /// Each CA belongs to one peer secret. Its endorsement is a MAC of `key`, the ID of the host's
-    /// TLS key.
+    /// An endorsement lets the host prove later that it was given the CA of that secret. The host
+    /// needs this proof if the cluster's record of the host lists only obsolete CAs, for example
+    /// after a restore from backup.
     pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {
         self.registrar()
             .map(|registrar| registrar.tls.endorse(key))

@@ -6,8 +6,8 @@ use crate::access::{Author, Principal};
 use crate::consensus::V2Written;
 use crate::store::{Code, Command, Error, FoundNode, Outcome, Path, codec, reserved};
 
-/// Maximum number of attempts to commit one write. A write is retried if the access rules have
-/// changed between its authorization and its application.
+/// The maximum number of attempts to commit one write. A write is retried if, while it is in
+/// flight, the access rules change or the change history starts tracking its key.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// The result of an operation, with the store index, Raft position and cluster clock needed to build the response.
@@ -42,16 +42,17 @@ impl Service {
         })
     }
 
-    /// Commits a write or a transaction. Removes from the result what the caller may not read. If
-    /// the change history tracks the command's key, calls `author` and records the author in the
-    /// log entry.
+    /// Commits a write or a transaction, and redacts the parts of the result that `caller` may not
+    /// read. If the change history tracks the command's key, calls `author` and records the author
+    /// in the Raft log entry.
     ///
-    /// The store refuses the entry if either of these events happens before the entry is applied:
+    /// Authorizes and proposes the command again if the store refuses the entry as outdated. That
+    /// happens in two cases:
     ///
-    /// - The access rules change. The entry carries a hash of the rules to detect this.
-    /// - The history starts tracking the key, so that the entry lacks a required author.
-    ///
-    /// This method then authorizes and proposes the command again.
+    /// - The access rules have changed since the proposal. The entry carries a hash of the rules to
+    ///   detect this.
+    /// - The history has started tracking the key since the proposal, so the entry lacks a required
+    ///   author.
     pub(crate) async fn write(
         &self,
         caller: &Principal,

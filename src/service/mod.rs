@@ -6,11 +6,15 @@
 //! - `watch`: authorized, resumable watches.
 //! - `admin`: users, roles, alarms and backups.
 //! - `history`: the change history, and atomic updates of all keys below a prefix.
+//! - `outcomes`: the rollout progress and outcome of key changes.
+//! - `hook_groups`: the key prefixes from which hosts load hook definitions.
+//! - `templates`: the keys that hold templates, so that `etcdctl apply` can check changes to them.
 //! - `hosts`: enrolment and revocation, with managed TLS.
 //! - `clients`: the certificates of enrolled clients.
 //! - `last_use`: the time at which each enrolled host last used its TLS key.
 //! - `passwords`: hashing, and the cache of verified passwords.
 //! - `records`: the replicated records of rollouts and drains.
+//! - `record_error`: the errors of operations on rollouts and drains.
 //! - `bystanders`: rollout requests from enrolled clients, whose hooks take no turns.
 //! - `reboot_lock`: listing and removal of the reboot lock's holders.
 //! - `drains`: the requests that begin and end drains.

@@ -12,16 +12,18 @@ use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, Rollou
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The longest that a turn's holder must be silent before a new daemon with the same host name may
-/// send a request that takes no service down.
+/// The maximum time for which the daemon that holds a turn must be silent before it is presumed
+/// dead. This cap applies only to requests that take no service down.
 ///
-/// The two daemons may run on cloned hosts. So the new daemon normally proceeds only if the holder
-/// has been silent for the new daemon's whole uptime. Without this cap, one delayed message from a
-/// dead holder could block the new daemon indefinitely.
+/// A request from a second daemon with the holder's host name may come from a restarted daemon, or
+/// from a cloned host. To rule out a clone, the request normally waits unless the holder has been
+/// silent since the second daemon started. Without the cap, one late message from a dead holder
+/// could block the request indefinitely.
 const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// The allowance for clock skew and for delays in granting a rollout turn. A daemon counts as
-/// started before a turn only if its uptime exceeds the turn's age by this much.
+/// The margin by which a daemon's uptime must exceed the age of a rollout turn, for `predates_turn`
+/// to conclude that the daemon started first. It allows for clock skew, and for delays in granting
+/// the turn.
 const GRANT_TIME_TOLERANCE: Duration = Duration::from_secs(10);
 
 /// The identity of the host that sent a request.
@@ -112,9 +114,10 @@ pub(super) async fn fence_copies(
 
     let uptime = host.instance.map_or(Duration::ZERO, |sender| sender.uptime);
     let required_silence = match condition {
-        // Choose how long the daemon that holds the turn must be silent before it is presumed to
-        // have exited. Use the minimum if the sender has an unfinished change on disk. That sender
-        // is most likely the same host after a daemon restart, not a clone.
+        // Another daemon with the sender's host name holds the turn. Choose how long that daemon
+        // must be silent before it is presumed to have exited. Use the minimum if the sender has an
+        // unfinished change on disk, because the sender is then most likely the same host after a
+        // daemon restart, not a clone.
         Some(Condition::Unfinished) => Duration::ZERO,
         Some(Condition::Working) => uptime,
         Some(Condition::New) | None => uptime.min(HARMLESS_WAIT_MAX),
@@ -167,9 +170,9 @@ fn comes_from_turn(request: &Request) -> bool {
     }
 }
 
-/// Returns whether a daemon with this `uptime` was already running when another daemon got the turn
-/// of the host `name`. If so, the two ran at the same time, which suggests a cloned host rather
-/// than a restart.
+/// Helps to tell a cloned host from a restarted one, when two daemons have used the host name
+/// `name`. Returns whether the second daemon, judging by its `uptime`, was already running when the
+/// first got its rollout turn. Such an overlap suggests a clone.
 ///
 /// Uses only replicated state, because host reports are lost if all members restart.
 fn predates_turn(store: &Store, group: &Group, name: &str, uptime: Duration) -> bool {

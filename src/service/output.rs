@@ -189,9 +189,9 @@ fn find_reported(
     let hook = hooks.find(|hook| hook.name == group.hook)?;
     let mut output = hook.failure.as_ref()?.output.clone();
 
-    // A user may normally see the output if they can read all of the hook's keys, as listed in the
-    // request that caused the halt. If that request was unauthenticated, a local user could have
-    // forged it to list only keys that they can read. In that case, show the output only to root.
+    // Show the output only to root if the request that caused the halt was unauthenticated.
+    // `is_for_readers` shows it to anyone who can read the keys listed in that request, and a local
+    // user could have forged that list.
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

@@ -204,8 +204,9 @@ impl Passwords {
         self.keys.each_ref().map(|key| key.hash_one(password))
     }
 
-    /// Runs `work` on a blocking thread. Waits first if needed, so that at most one job runs per
-    /// client address, and at most `HASHES_MAX` run in total.
+    /// Runs `work`, which hashes a password, on a blocking thread. At most one such job runs per
+    /// client address, and at most `HASHES_MAX` in total. Fails with `Busy` if the job cannot start
+    /// within `WAIT_MAX`.
     async fn run_limited<T: Send + 'static>(
         &self,
         address: Option<IpAddr>,

@@ -114,8 +114,8 @@ impl Lock {
             ttl: None,
         }];
 
-        // Also delete the key that describes the holder, which is named after the holder's machine
-        // id. Anyone who can write the lock could craft an id that resolves to another key, so
+        // Also delete the holder's `Note`, a key that is named after the holder's machine id.
+        // Anyone who can write the lock could put `../` in an id to get another key deleted, so
         // check that the normalized path still ends in the id.
         let note = Path::parse(&Note::key(&holder.machine_id)).ok();
         let note = note.filter(|path| path.name() == holder.machine_id);

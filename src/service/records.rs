@@ -269,9 +269,10 @@ impl Service {
             .to_queue(&|below| store.list_announced(below))
             .queue_status(host, group);
 
-        // The queue may have moved since the host was told to wait. Report the old position anyway,
-        // so that it agrees with `response.verdict`. The host then long-polls for a change from
-        // that position, and learns of the move at once.
+        // `response.verdict` was decided earlier than `queue_status`, and the queue may have moved
+        // in between. If the verdict is `Wait`, report the place that matches it, so that the
+        // response is consistent. If that place is outdated, the host's next long poll returns at
+        // once with the new place.
         if let Verdict::Wait(obstacle) = &response.verdict
             && !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
         {

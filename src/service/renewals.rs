@@ -17,11 +17,12 @@ impl Service {
         self.applied().store.version() >= ClusterVersion::V6
     }
 
-    /// Renews the TTL or lease of each key in `renewals`. Skips a key if it no longer has the
-    /// expected index, or if the caller lacks permission. Skips all v2 keys if `hides_v2` is set.
+    /// Renews the TTL or lease of each announced key in `renewals`. Skips a key if it no longer has
+    /// the expected index, or if the caller lacks permission. Skips all v2 keys if the v2 API is
+    /// disabled for this request (`hides_v2`).
     ///
-    /// The results do not say why a key was skipped. The announcer learns the reason when it
-    /// retries that key individually.
+    /// The results do not say why a key was skipped. The key's announcer learns the reason when it
+    /// retries the renewal in a request of its own.
     ///
     /// # Errors
     ///

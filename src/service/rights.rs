@@ -84,9 +84,9 @@ pub(super) fn authorize_write(
         return None;
     };
 
-    // Redact the result unless the caller may read the key itself. Read permission for the key's
-    // descendants is not enough. Even if the key is a directory now, it may hold a value by the
-    // time the command is applied.
+    // Redact the result unless the caller may read the key itself. Even for a directory, permission
+    // to read the keys below it is not enough: the directory may be replaced by a value before the
+    // command is applied, and the result would reveal that value.
     let redaction = if rules.allows(caller, Need::Read, path.text()) {
         Redaction::None
     } else if matches!(command, Command::Refresh { .. }) {

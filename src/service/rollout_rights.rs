@@ -234,19 +234,19 @@ pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Prin
     let report = &heard.report;
     let is_open = !store.access().enabled;
 
-    // Trust a report with the role `Member`, because other hosts cannot submit a report with that
-    // role. Keep trusting it after the member is removed, so that the cluster still notices when
-    // that host stops reporting.
+    // Trust a report with the role `Member`, because only members can submit one. Do so even if the
+    // sender has since been removed from the cluster. If its report were ignored, the cluster would
+    // not notice when the host goes silent.
     if report.role == Role::Member {
         return Some(Principal::Root);
     }
 
     if let Some(host) = store.hosts().get(&report.name) {
-        // An enrolled host authenticates its reports, so an unauthenticated report predates the
-        // enrolment. Reject it if access control is on.
+        // If access control is on, reject an unauthenticated report. It predates the host's
+        // enrolment, because an enrolled host authenticates its reports.
         //
-        // Accept a report whose `is_proven` is `None`. It was relayed by a member of an older
-        // release, which authenticates enrolled hosts but does not record the result.
+        // Treat `is_proven == None` as authenticated. Such a report was relayed by a member of an
+        // older release, which authenticates enrolled hosts but does not record the result.
         let is_own = is_open || heard.is_proven != Some(false);
         let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
         let identity = Arc::new(host.enrolment.identity.clone());

@@ -23,8 +23,9 @@ use crate::store::{Path, Store};
 /// request.
 const STEP_BYTES_MAX: usize = 4096;
 
-/// Drops template key names from the end of `labels` until the rest fit in `STEP_BYTES_MAX`.
-/// Refusing a long list instead would keep a hook with many templates out of its rollout.
+/// Truncates `labels`, the template keys that a hook lists in a rollout request, to fit in
+/// `STEP_BYTES_MAX`. Refusing the request instead would keep a hook with many templates out of its
+/// rollout.
 pub(super) fn bound_source_keys(labels: &mut Vec<String>) {
     let mut bytes = 0;
     labels.retain(|label| {
@@ -151,8 +152,9 @@ fn may_see(store: &Store, caller: &Principal, inputs: &TemplateInputs) -> bool {
     keys.any(|key| may_follow(store, caller, inputs.api, key))
 }
 
-/// Removes the warnings that could reveal key names to `caller`. A warning that mentions a watched
-/// key is kept only if the caller may read that key and all watched keys below it.
+/// Removes the template warnings in `hosts` that could reveal the names of keys that `caller` may
+/// not read. A warning that mentions one of `inputs.keys` is kept only if `caller` may read that
+/// key and everything that the hook watches below it.
 fn hide_unreadable_names(
     store: &Store,
     caller: &Principal,

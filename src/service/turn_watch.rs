@@ -26,21 +26,21 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Reporting the status at once would wake all waiting hosts after every turn.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
-/// The interval at which a member checks whether a long-polling hook must resend its last rollout
-/// request, because the response might now be different. That is so after the leader is lost, and
-/// after a change of the rollout records, the access rules or the cluster version.
+/// The interval at which a member checks whether to end a hook's long poll, so that the hook
+/// resends its last rollout request. The request may get a different response after the leader is
+/// lost, or after a change of the rollout records, the access rules or the cluster version.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The average interval at which a member gets resent rollout requests that are not urgent.
+/// The target interval between non-urgent rollout requests that hooks resend to one member.
 ///
-/// After a change of the rollout records, the member ends each hook's long poll, so that the hook
-/// resends its request. If the hook's own record is unchanged, the poll lasts at least this
-/// interval multiplied by the number of open polls. This limits the load to about three requests a
+/// When the rollout records change, the member ends each hook's long poll, and the hook resends its
+/// request. To spread that load, the poll of a hook whose own record is unchanged lasts at least
+/// `STEP_SPACING` times the number of open polls. The member then gets about three such requests a
 /// second.
 const STEP_SPACING: Duration = Duration::from_millis(300);
 
-/// The pending long polls with which hooks and reboots watch the queue for turns. The list needs no
-/// limit of its own, because each poll is an HTTP request, and the HTTP listener limits those.
+/// The pending long polls of hooks and reboots that watch their status in the turn queue. The list
+/// needs no size limit, because the HTTP listener already limits the number of requests.
 #[derive(Default)]
 pub(super) struct TurnWatchers {
     watchers: Mutex<Vec<TurnWatcher>>,
@@ -61,9 +61,9 @@ impl TurnWatchers {
         let (response, queue_status) = oneshot::channel();
         let mut watchers = self.lock();
 
-        // If this request renews a long poll that has timed out, reuse the existing entry. A new
-        // entry makes the background task re-evaluate all watches, which is too costly to do for
-        // every idle poll.
+        // If this request repeats a long poll that has timed out, reuse that poll's `TurnWatcher`.
+        // Adding a watcher notifies `self.added`, which causes all watchers to be re-evaluated.
+        // That is too costly to do for every idle poll.
         let lapsed = watchers
             .iter_mut()
             .find(|watcher| watcher.is_continued_by(&host, &watch));
@@ -87,11 +87,11 @@ impl TurnWatchers {
 }
 
 impl TurnWatcher {
-    /// Returns whether `watch` repeats this watcher's long poll after that poll has timed out. If
-    /// so, the watcher is reused, which avoids re-evaluating all watchers.
+    /// Returns whether this watcher's long poll has timed out, and `watch` is the same poll sent
+    /// again. The caller then reuses this watcher.
     ///
-    /// Reuse cannot miss a queue change between the two polls, because handling a change removes
-    /// the watchers that have timed out.
+    /// Reuse cannot miss a queue change between the two polls, because such a change would have
+    /// removed the timed-out watcher.
     fn is_continued_by(&self, host: &str, watch: &TurnWatch) -> bool {
         self.host == host
             && self.watch.group == watch.group
@@ -152,12 +152,12 @@ impl Service {
         }
     }
 
-    /// Waits until a long-polling hook should resend its last rollout request. A resend is due if
-    /// the leader is lost, if the access rules or the cluster version change, or if the rollout
-    /// records have changed since `revision`.
+    /// Waits until this member should end a hook's long poll, which makes the hook resend its last
+    /// rollout request. The response may differ once the leader is lost, the access rules or the
+    /// cluster version change, or the rollout records have changed since `revision`.
     ///
-    /// If this hook's own record is not among the changed records, the wait may be extended, to
-    /// limit the load that resends put on the member. See [`STEP_SPACING`].
+    /// If the records have changed, but not this hook's own record, the wait may be longer, to
+    /// limit the load from resent requests. See [`STEP_SPACING`].
     async fn wait_for_step_inputs_to_change(
         &self,
         host: &str,

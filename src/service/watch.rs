@@ -162,9 +162,9 @@ impl Watch {
                     }
                     Some(_) => continue,
                     None if self.stream => break,
-                    // A long poll's subscription ends at its first event, even if the caller may
-                    // not read that event. Subscribe again, which is safe because nothing has been
-                    // sent to the caller yet.
+                    // A long poll's subscription ends after one event, but that event may have been
+                    // skipped above because the caller may not read it. Subscribe again, which is
+                    // safe because nothing has been sent to the caller yet.
                     None => live.resume_at(),
                 },
             };

@@ -66,8 +66,9 @@ pub enum Command {
         /// The new time to live, or `None` if the node should never expire.
         ttl: Option<Duration>,
     },
-    /// Set the TTL of a node and keep its value (`refresh=true`). No event reaches watchers or the history.
-    /// As in etcd 2.x, the store index and a file's `modifiedIndex` still increase.
+    /// Set the TTL of a node and keep its value (`refresh=true`). No event reaches watchers or the
+    /// history. As in etcd 2.x, the store index still increases, and so does the node's
+    /// `modifiedIndex` unless it is a directory.
     Refresh {
         /// The key or directory to refresh, which must exist and must not be the root.
         path: Path,
@@ -164,13 +165,15 @@ pub enum Command {
 pub struct Check {
     /// The hash of the access rules that were in effect when the write was authorized.
     pub rules: u64,
-    /// The kind of node (value or directory) that must not exist at the command's key, because the
-    /// caller has no permission to change that kind.
+    /// The kind of node (value or directory) that must not exist at the command's key when the
+    /// write is applied. The write was not authorized for a node of that kind.
     pub absent: Absent,
 }
 
-/// The kind of node that a write must not find at its key, because the caller has no permission to
-/// change that kind. It is checked when the write is applied.
+/// The kind of node that must not exist at a write's key when the write is applied.
+///
+/// The permission that a write needs can depend on whether its key is a value or a directory, and
+/// that may change after the write was authorized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absent {
     /// No restriction: the key may hold a value, be a directory or be missing.
@@ -402,8 +405,9 @@ pub(crate) struct KeyRenewals {
 pub(crate) struct FleetDecision {
     /// The term in which the leader made the decision. It must equal the term of the log entry.
     pub(crate) term: u64,
-    /// The announced keys that this decision relies on, without a leading slash. The decision is
-    /// rejected unless each still exists, with a TTL in v2 or a lease in v3.
+    /// The keys, without a leading slash, of the service instances that this decision relies on to
+    /// take over traffic. The store rejects the decision unless each key still exists, with a TTL
+    /// in v2 or a lease in v3.
     pub(crate) required_announcements: Vec<String>,
     pub(crate) update: RecordUpdate,
     /// The action to record in the audit log, if the log entry has an author.

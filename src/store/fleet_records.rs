@@ -106,9 +106,8 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the hosts that can delay other hosts, even in rollouts that they take no part in. A
-    /// host is listed if it is drained, is not yet back in service, has a queued reboot, or runs a
-    /// service instance.
+    /// Lists the hosts whose records can make other hosts wait in any rollout. A host is listed if
+    /// it is drained, is not yet back in service, has a queued reboot, or runs a service instance.
     pub(crate) fn list_awaited_hosts(&self) -> Vec<&String> {
         match self {
             Self::Legacy(records) => records
@@ -165,8 +164,8 @@ impl FleetRecords {
         })
     }
 
-    /// Returns the halt, if any, that forbids applying the key values in `view`. This is for clients that do not take
-    /// part in the rollout.
+    /// Returns the halt, if any, that forbids `host` to apply the key values in `view`. Used for
+    /// hooks on clients, such as CI machines, which take no turns but must still obey a halt.
     pub(crate) fn find_halt(&self, group: &Group, host: &str, view: &View) -> Option<Obstacle> {
         match self {
             Self::Legacy(records) => records.rollouts.get(group)?.find_halt(host, view),
@@ -184,8 +183,9 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the keys that each hook that halted the rollout watches, apart from `group.key`.
-    /// Covers both the active halt and an ended halt that is still recorded.
+    /// Lists the watched keys of the hook that halted the rollout, except `group.key`. If an
+    /// earlier, ended halt is still recorded, includes the keys of its hook too. A user needs read
+    /// access to these keys to see the halts' digests.
     pub(crate) fn list_halt_keys(&self, group: &Group) -> Vec<String> {
         match self {
             Self::Legacy(records) => records

@@ -7,8 +7,9 @@
 use super::mvcc::Revision;
 use super::{History, Store, WallTime};
 
-/// The amount by which a recovery advances the index or revision if the wall clock is unusable. It
-/// equals a month of writes at 400 per second.
+/// The amount by which a recovery advances the index or revision if it cannot derive the new value
+/// from the wall clock. The jump must exceed the number of lost writes, whose indexes clients may
+/// have seen. It equals a month of writes at 400 per second.
 const SKIPPED: u64 = 1_000_000_000;
 
 /// The earliest plausible wall-clock time, in microseconds since 1970. It falls in September 2001.
@@ -22,8 +23,8 @@ const REVISION_ROUNDED: u64 = 100_000_000_000_000;
 const REVISION_EPOCH: u64 = 1_735_689_600_000_000_000;
 
 /// The number of nanoseconds that count as one revision when a recovery derives the revision from
-/// the wall clock. At this rate, revisions stay small enough for Lua clients ([`REVISION_ROUNDED`])
-/// until the year 2088.
+/// the wall clock. At this rate, revisions stay below [`REVISION_ROUNDED`] until the year 2088.
+/// Larger revisions may lose precision in Lua clients.
 const REVISION_NANOS: u64 = 1_000_000_000 / crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The highest value to which a recovery may raise the revision. Snapshots store revisions in 62
@@ -40,21 +41,21 @@ pub(crate) enum BumpError {
 }
 
 impl Store {
-    /// Advances the index and the revision by a large fixed amount, and clears the event history. A
-    /// recovery does the same if the wall clock is unusable.
+    /// Advances the index and the revision by a large fixed amount, and clears the event history.
+    /// This simulates a cluster's recovery on a host whose wall clock is unusable.
     pub fn skip_indices(&mut self) {
         self.skip_to(WallTime::default());
     }
 
-    /// Advances the index and the revision after a recovery, and clears the event history. Hosts in
-    /// rollouts are assumed to be applying a change until they report again, because they may have
-    /// begun one that the recovered data lacks.
+    /// Advances the index and the revision after a recovery, and clears the event history.
     ///
     /// The new index is `now` in microseconds. That exceeds every earlier index, because a cluster
     /// handles fewer than one write per microsecond. It is also small enough to be exact as a JSON
-    /// number.
+    /// number. If the clock is unusable, advances the index by [`SKIPPED`] instead, and returns
+    /// false.
     ///
-    /// Returns false if the clock is unusable. The index then advances by [`SKIPPED`] instead.
+    /// Also treats each host in a rollout as applying a change until it reports again. The host may
+    /// have begun a change that the recovered data does not show.
     pub(crate) fn skip_to(&mut self, now: WallTime) -> bool {
         let micros = now.as_nanos() / 1000;
         // Distrust an implausibly early time, because a host without a real-time clock starts near 1970.
@@ -78,8 +79,8 @@ impl Store {
     }
 
     /// Returns the new value of a counter (the v3 revision or the audit record ID) after a recovery
-    /// at the time `now`. The counter jumps ahead of `current`, to avoid reusing the old cluster's
-    /// values.
+    /// at the time `now`. The counter jumps ahead of `current`, because the cluster may have issued
+    /// higher values that the recovered data lacks.
     pub(super) fn skip_by_clock(&self, current: u64, now: WallTime) -> u64 {
         choose_revision(current, self.read_wall_clock(), now.as_nanos())
     }
@@ -87,11 +88,9 @@ impl Store {
     /// Returns the ID after which an empty audit log starts numbering its records. The result is 0
     /// unless the cluster was restored or recovered.
     ///
-    /// A backup from below cluster version 5 has no audit log. The original cluster may have
-    /// started one after the backup, and the restored cluster must not reuse those IDs.
-    ///
-    /// A restore sets the store index to the wall time. Converting that time to an ID gives a
-    /// number above the IDs used before.
+    /// A backup from below cluster version 5 has no audit log, but the original cluster may have
+    /// written audit records after the backup. To avoid reusing their IDs, this function derives a
+    /// higher ID from `self.index`, which a restore sets to the wall time in microseconds.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
         (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
     }
@@ -139,9 +138,9 @@ fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let (by_clock, limit) = if current < REVISION_ROUNDED {
         (read_clock(now), REVISION_ROUNDED)
     } else {
-        // A revision this high may come from a recovery by an older release, which set the revision
-        // to the Unix time in microseconds. Use the same formula, so that the revision still
-        // increases.
+        // Older releases set the revision to the Unix time in microseconds during a recovery.
+        // `current` is high enough to come from such a recovery, so use microseconds too.
+        // `read_clock` would give a lower revision.
         (now / 1000, u64::MAX)
     };
 
@@ -149,9 +148,9 @@ fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let revision = if by_clock > current {
         by_clock
     } else {
-        // The revision derived from the clock is not above `current`, so jump ahead of `current` by
-        // `SKIPPED` instead. Also add the time since the last write, converted to revisions. If the
-        // same data is recovered again later, it then gets a higher revision.
+        // `by_clock` would not increase the revision, so use `current + SKIPPED` instead. Add the
+        // time since the last write, converted to revisions, so that a later recovery of the same
+        // data gets a higher revision than this recovery.
         skipped.saturating_add(read_clock(now).saturating_sub(read_clock(written)))
     };
     if revision < limit { revision } else { skipped }

@@ -100,8 +100,9 @@ pub(super) struct Announcer<'a, 'c, K> {
     /// The earliest time at which to react to the key's removal. It prevents a busy loop if another
     /// client keeps removing the key.
     next_reaction: Instant,
-    /// Whether load balancers may know of this instance. Any attempt to write the key sets this
-    /// flag, and a withdrawal clears it.
+    /// Whether load balancers may have this instance as a backend. Set before each write of the
+    /// key, because even a write that seems to fail may take effect. Cleared when the key is
+    /// withdrawn.
     may_be_listed: bool,
     /// Whether the current cluster outage has already been reported, so that it is logged only
     /// once.
@@ -194,16 +195,17 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         }
     }
 
-    /// Waits until the watch reports that the announced key was removed. If the watch fails, this
-    /// call never returns, and the key's next renewal starts a new watch.
+    /// Waits until the watch reports that the announced key was removed. Stays pending if the watch
+    /// fails, so call this in a `select!` with the renewal timer. The next renewal starts a new
+    /// watch.
     async fn wait_for_removal(&mut self) {
         if let Some(removal) = &mut self.removal {
             let is_removed = removal.await;
             self.removal = None;
 
-            // The watch has ended, and restarting it needs a current store index. The announcer
-            // gets that index when it reads and renews the key itself. So stop delegating the
-            // renewals to the local daemon.
+            // Stop delegating the key's renewals to the local daemon, so that the announcer next
+            // reads and renews the key itself. That gives it the current store index, which it
+            // needs to restart the watch that has just ended.
             self.sharing.end();
             if is_removed {
                 sleep_until(self.next_reaction).await;
@@ -296,9 +298,11 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         result
     }
 
-    /// Reads the key. Returns `Found::Orphaned` if a restore from backup has brought back an old version of the key.
+    /// Reads the announced key. If a restore from backup has brought back an old version of the
+    /// key, returns `Found::Orphaned`, meaning that no announcer owns it.
     ///
-    /// The old version would otherwise seem to belong to another announcer, and would not be removed when the service stops.
+    /// Without this check, the old version would look like another announcer's write, and would not
+    /// be removed when the service stops.
     async fn read(&self, keyspace: &mut K) -> Result<Found, AnnounceFailure> {
         let found = keyspace.read().await?;
         let is_revived = keyspace.sighting().is_revived_since(&self.sighting);
@@ -355,14 +359,12 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         Ok(())
     }
 
-    /// Fails if the service must not be announced, because the host is drained or its drain state
-    /// is unknown.
+    /// Fetches the host's drain state before the service is announced. Fails if the host is drained
+    /// or the state is unknown.
     ///
-    /// If fetching the drain state fails, tests the connection by reading the service's key:
-    ///
-    /// - If the read fails too, returns its error.
-    /// - If the read succeeds, retries the fetch once. If the retry fails, uses the last known
-    ///   drain state.
+    /// After a failed fetch, reads the service's key to test the connection to the cluster, and
+    /// returns any error from that read. Then retries the fetch once, and falls back to the last
+    /// known drain state.
     async fn check_drain(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
         let limit = self.parts.entry.request_timeout();
         let mut checked = self.parts.drain.check(limit).await;

@@ -3,15 +3,14 @@
 //! During a restart, the old and the new announcer may briefly run at once with the same key. The
 //! key belongs to the announcer that wrote it last, and the other neither renews nor removes it.
 
-/// The minimum amount by which restoring a backup is assumed to advance the v2 index or v3
-/// revision. A restore derives both from the clock. This value is one second's worth of the
-/// revision, which is the slower of the two.
+/// The minimum jump of the v2 index or v3 revision that a restore from backup is assumed to cause.
+/// A restore derives both from the clock, and each second adds at least this much.
 ///
-/// An announcer uses it to recognize a key that a restore has brought back, and that nobody renews:
-/// the key's index is at least this far below the store's.
+/// After a restore, an announcer may find its key last written at least this far below the store's
+/// index. It then assumes that the key came from the backup, and that nobody renews it.
 ///
-/// In a busy cluster, a running announcer's key can be mistaken for a restored key. That announcer
-/// then loses its key, but writes it again at once.
+/// In a busy cluster, that key may in fact belong to another running announcer. The other announcer
+/// then loses the key, but writes it again at once.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The state in which an announcer finds its key when it reads it.
@@ -35,7 +34,8 @@ pub(super) struct StorePosition {
     pub(super) cluster_id: Option<String>,
     pub(super) index: u64,
     /// The index at which another announcer wrote the key with the same value as this announcer's.
-    /// `None` unless the last read found such a write.
+    /// `None` unless the last read found such a write. `is_revived_since` uses the index to
+    /// recognize a write that was restored from a backup.
     pub(super) shared_write: Option<u64>,
 }
 

@@ -57,8 +57,8 @@ impl<'a> LeaseWatch<'a> {
             .is_some_and(|directory| !list_leases(directory).is_empty())
     }
 
-    /// Waits until a hook starts or stops keeping the service unannounced. `known` names the hook
-    /// that the caller last saw doing so, if any.
+    /// Waits until the result of `find_hook` differs from `known`. That happens when a hook starts
+    /// or stops blocking the service's announcement.
     pub(super) async fn wait_for_change(&self, is_announced: bool, known: Option<&str>) {
         let Some(directory) = &self.directory else {
             return pending().await;

@@ -64,11 +64,11 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// The timeout for removing the key on shutdown. After the timeout, the key is left to expire.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The extra time that a stopping announcer waits for an unreachable cluster during a rollout turn,
-/// in order to remove its key.
+/// The extra time for which a stopping announcer tries to remove its key, if the cluster is
+/// unreachable during a rollout turn.
 ///
-/// systemd stops the service only after its announcer has exited. The wait therefore keeps the
-/// service running while load balancers still send it traffic.
+/// Load balancers keep sending traffic while the key exists. Waiting keeps the service up for that
+/// traffic, because systemd stops the service only after its announcer has exited.
 const TURN_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A service to announce: the key to write, and the health check that must pass.
@@ -156,8 +156,8 @@ impl<'a> Service<'a> {
                 () = self.monitor(&input, parts.status) => {}
             }
 
-            // Report why the announcer is stopping before removing the key, so that the leader does
-            // not mistake a requested stop for a failure.
+            // Publish the reason for the stop before the key is removed, so that the leader does
+            // not mistake a requested stop for a failure of the service.
             let trigger = StopTrigger::find(self.unit).await;
             parts
                 .status
@@ -168,8 +168,9 @@ impl<'a> Service<'a> {
             // Ask systemd for more time. Despite its name, `extend_start` also extends the stop timeout.
             systemd::extend_start(limits.followers + stop_delay + 2 * STOP_TIMEOUT);
 
-            // Ask the announcer to stop instead of cancelling it. A cancelled write could still
-            // reach the cluster after the key is removed, and so recreate the key.
+            // Ask the `announcing` future to stop instead of dropping it. If it were dropped with a
+            // write in flight, that write could reach the cluster after the key is removed, and so
+            // recreate the key.
             input.send_replace(AnnouncerInput::Stopping);
             sleep(STOP_TIMEOUT.min(ttl + SECOND)).await;
             let _ = timeout(limits.outage, signals.next()).await;
@@ -244,8 +245,9 @@ struct StopLimits {
 
 impl StopLimits {
     fn of(trigger: StopTrigger, is_in_turn: bool) -> Self {
-        // Use zero timeouts if the service has already exited. Requests to it fail anyway, and
-        // waiting would delay its restart by systemd.
+        // If the service has already exited, do not wait for load balancers or for a cluster outage
+        // to end. Requests to the service fail anyway, and waiting would delay its restart by
+        // systemd.
         if trigger == StopTrigger::ServiceEnded {
             return Self::default();
         }

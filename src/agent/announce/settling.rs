@@ -132,8 +132,8 @@ impl<'a> Settling<'a> {
     }
 
     /// Gives load balancers time to drop this instance before the announcer exits. Waits up to
-    /// `limit` for their hooks to apply the key's removal, ignoring failing hooks. Then waits for
-    /// the rest of the stop delay.
+    /// `limit` for their hooks to apply the removal of the announced key, but does not wait for
+    /// failing hooks. Then waits until `stop-delay` has elapsed since the removal.
     pub(super) async fn wait_before_exit(&self, limit: Duration) {
         let Some(change) = *self.change.borrow() else {
             return;
@@ -239,11 +239,11 @@ impl<'a> Settling<'a> {
     }
 }
 
-/// Picks the hook to name in the announcer's "waiting for ..." status, among the hooks that have
-/// yet to apply the change of the announced key.
+/// Picks the hook to name in the announcer's "waiting for ..." status. The candidates are the hooks
+/// that have yet to apply the change of the announced key.
 ///
-/// Picks a failing hook only if there is nothing else to wait for. Drains, reboots and rollouts
-/// rely on this: if they ignore failing hooks, they can proceed as soon as the status names one.
+/// Picks a failing hook only if there is nothing else to wait for. A drain, reboot or rollout that
+/// ignores failing hooks can therefore proceed as soon as the status names a failing hook.
 pub(crate) fn select_awaited(
     progress: &FollowerProgress,
     has_delay_passed: bool,

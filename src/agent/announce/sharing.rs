@@ -33,8 +33,9 @@ pub(super) struct SharedRenewal {
 }
 
 impl SharedRenewal {
-    /// Switches to batched renewals after the announcer has written or renewed the key at `index`.
-    /// Does nothing unless the local daemon is one of the client's endpoints.
+    /// Hands the key's next renewals to the local daemon, which sends them in batches. `index` is
+    /// the key's index after the announcer's last write or renewal. Does nothing unless the local
+    /// daemon is one of the client's endpoints.
     pub(super) fn begin(&mut self, client: &Client, index: Option<u64>) {
         if !client.local_daemon().endpoints().is_empty() {
             self.index = index;
@@ -68,10 +69,9 @@ impl SharedRenewal {
         }
 
         match entry.limit(client, client.renew_shared(&renewal)).await? {
-            // A renewal identifies this announcer's last write by its index. After a restore from
-            // backup, that index may belong to a different write, and the watch on the key must
-            // restart. A restore changes the cluster id, so accept the renewal only if the id is
-            // unchanged.
+            // Accept the renewal only if the cluster id is unchanged, because a new id can mean a
+            // restore from backup. After a restore, `renewal.index` may no longer refer to this
+            // announcer's last write, and the watch on the key must restart.
             Ok(RenewalResponse::Renewed(receipt)) if client.cluster_id() == self.cluster_id => {
                 let delay = Duration::from_millis(receipt.next_ms).min(entry.ttl / 3);
                 self.due = Some(Instant::now() + delay);
@@ -82,8 +82,8 @@ impl SharedRenewal {
                 self.renewals_to_skip = UNSUPPORTED_RENEWALS;
                 Ok(None)
             }
-            // Fall back to renewing the key directly instead of through the daemon's batch. A
-            // direct request reports why it failed, and can try other members.
+            // Return `None`, so that the announcer renews the key itself instead of through the
+            // daemon. A direct request reports why it failed, and can try other members.
             Ok(RenewalResponse::Renewed(_) | RenewalResponse::Refused) | Err(_) => Ok(None),
         }
     }

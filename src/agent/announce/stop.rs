@@ -77,8 +77,9 @@ async fn classify(
         _ => return None,
     };
 
-    // systemd also queues a stop job if the service, or a unit that it is bound to, has crashed. To
-    // tell a crash from a requested stop, check that those units are still active.
+    // The announcer's stop job does not prove that someone requested the stop. systemd also queues
+    // that job after a crash of the service, or of a unit that the service is bound to. To rule out
+    // a crash, check that those units are still active.
     let mut unvisited = Vec::from_iter(service.into_iter().chain([announcer]).map(String::from));
     let mut visited = BTreeSet::new();
     while let Some(name) = unvisited.pop() {

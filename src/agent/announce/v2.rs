@@ -106,8 +106,9 @@ impl<'a> Keyspace<'a> for Key<'a> {
         self.shared_write = None;
 
         if response.status == UNAUTHORIZED {
-            // This user may write the key but not read it, so assume that the key is ours. With the
-            // index unknown, renewals and removals are conditional only on the value.
+            // This user cannot read the key, but may still be allowed to write it. Assume that the
+            // key belongs to this announcer. Its index is unknown, so later renewals and removals
+            // compare only its value.
             self.modified_index = None;
             return Ok(Found::Own);
         }

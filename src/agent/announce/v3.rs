@@ -23,8 +23,8 @@ pub(super) struct Key<'a> {
     key: Bytes,
     /// The id of the lease that this announcer attaches to the key, once one is granted.
     lease: Option<i64>,
-    /// The key's `mod_revision` when this announcer last read or wrote it. The announcer deletes
-    /// the key only if this revision is unchanged.
+    /// The key's `mod_revision` when this announcer last read or wrote it. `remove` requires that
+    /// the key still has this revision, so that it cannot delete someone else's later write.
     mod_revision: i64,
     /// The revision of the store at the last read or write.
     revision: i64,

@@ -22,10 +22,11 @@ use crate::client::{Client, LocalDaemon};
 use crate::fleet::report::{Item, digest, to_json};
 use crate::host::{atomic_file, stderr};
 
-/// The directory for lease files, if the daemon runs as the packaged systemd service.
+/// The directory for lease files, with which hooks tell announcers to withdraw services. Used if
+/// the daemon runs as the packaged systemd service.
 ///
-/// The directory of the daemon's socket cannot be used in that setup, because it belongs to the
-/// `etcd` user and is removed when the daemon stops.
+/// In that setup, the files cannot go beside the daemon's socket, because the socket's directory
+/// belongs to the `etcd` user and is removed when the daemon stops.
 const PACKAGED_DIRECTORY: &str = "/run/etcd-withhold";
 
 const EXTENSION: &str = "lease";
@@ -121,8 +122,9 @@ impl Withholding {
         Ok(())
     }
 
-    /// Stops renewing the lease file without removing it. The services stay withdrawn until the
-    /// lease expires, so that the hook can take the lease over after a restart.
+    /// Leaves the lease file, which keeps the services withdrawn, in place but stops renewing it.
+    /// If the hook restarts before the lease expires, it can take the lease over without the
+    /// services being announced in between.
     pub(crate) fn abandon(self) {
         *lock(&self.file) = None;
     }
@@ -136,8 +138,8 @@ impl Drop for Withholding {
     }
 }
 
-/// Lets the services of `hook` be announced again, by removing any lease file that an earlier
-/// process of the hook left behind.
+/// Lets the services of `hook` be announced again. A hook suspends announcements by writing a lease
+/// file, and this removes any such file that an earlier process of the hook left behind.
 pub(crate) fn release(client: &Client, hook: &str) {
     if let Some(directory) = find_directory(client) {
         remove_lease(&directory, hook);
@@ -189,8 +191,9 @@ impl Lease {
         Duration::from_secs(self.expires_at.saturating_sub(read_monotonic_seconds()))
     }
 
-    /// Reads a lease file. Returns `None` if it is invalid or expired, or if anyone but root and
-    /// this process's user can write it.
+    /// Reads a lease file, with which a hook keeps services unannounced during its turn. Returns
+    /// `None` if the file is invalid or expired, or if anyone but root and this process's user can
+    /// write it.
     fn read(path: &Path) -> Option<Self> {
         if path.extension()? != EXTENSION {
             return None;

@@ -13,8 +13,8 @@ use crate::fleet::rollout::Gap;
 pub(crate) enum Coverage {
     #[default]
     Whole,
-    /// Only the descendants of the watched v3 key are readable. This is the usual case, which
-    /// results from a permission for the prefix `key/`.
+    /// The descendants of the watched v3 key are readable, but the key itself is not. This is
+    /// normal for a user whose permission is for the prefix `key/`.
     Prefix,
     /// The watched v3 key and its descendants are readable, but the permissions do not allow one
     /// range request for both. Only the descendants are listed.
@@ -32,8 +32,8 @@ impl Coverage {
         !matches!(self, Self::Whole | Self::Prefix)
     }
 
-    /// Returns what may be missing when the hook reads its keys: the watched key itself, or keys
-    /// below it. Returns `None` if the hook reads them all.
+    /// Returns which keys the hook may be missing because of its read permissions: the watched key
+    /// itself, or keys below it. Returns `None` if the hook reads them all.
     pub(super) fn to_gap(self) -> Option<Gap> {
         match self {
             Self::Whole => None,

@@ -30,8 +30,8 @@ impl Hold {
     }
 }
 
-/// Records in the hook's status whether the hook is on hold, and logs any change. A hook is put on
-/// hold (paused) when its cluster is replaced by one that lacks the hook's keys.
+/// Stores `hold` in the hook's status, and logs any change. `hold` is set while the hook is paused
+/// because the cluster was replaced, and the new cluster lacks the hook's keys.
 ///
 /// `state` is the path of the hook's state file.
 pub(super) fn report(
@@ -50,9 +50,9 @@ pub(super) fn report(
     });
 
     let Some(hold) = hold else {
-        // The hook is not on hold, so remove any marker file with which `hook accept` approved a
-        // new cluster. Ignore errors: the marker names that cluster, so a leftover marker cannot
-        // approve a different one.
+        // `etcdctl hook accept` resumes a paused hook by writing a marker file that approves the
+        // new cluster. The hook is not paused, so remove any marker. Ignore errors: a marker names
+        // one cluster, so a leftover marker cannot approve another.
         let _ = fs::remove_file(state.with_extension(ACCEPT));
         if before.is_some() {
             print(Some(name), "no longer held; following the cluster");

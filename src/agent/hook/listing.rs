@@ -68,8 +68,8 @@ pub(super) async fn read_tree(
     Ok((index, node, coverage))
 }
 
-/// Reads the watched v2 key. Returns the store's index, and the key's node if it exists. Retries a
-/// few times while the index is below `at_least`.
+/// Reads the watched v2 key. Returns the store's index, and the key's node if it exists. If the
+/// index is below `at_least`, retries a few times to let the member catch up.
 ///
 /// # Errors
 ///

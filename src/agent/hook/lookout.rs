@@ -80,8 +80,8 @@ impl Lookout {
         }
     }
 
-    /// Records whether the hook appears to have no keys. The background check for a misconfigured
-    /// `key` runs only while this is true.
+    /// Records whether the hook currently finds no keys. While it finds none, a background task
+    /// searches for similar keys, to warn if the hook's `key` setting seems wrong.
     pub(super) fn set_empty(&self, is_empty: bool) {
         self.is_empty
             .send_if_modified(|known| std::mem::replace(known, is_empty) != is_empty);
@@ -139,8 +139,9 @@ impl Reporter {
             }
 
             self.warn(|status| &mut status.elsewhere, None);
-            // Rate-limit the searches for misplaced keys. A search starts whenever the watched
-            // directory becomes empty, which happens often if the directory is a work queue.
+            // Rate-limit the searches for keys that were written to the wrong place, such as the
+            // other keyspace. A search starts whenever the watched directory becomes empty, which
+            // happens often if the directory is a work queue.
             sleep(SEARCH_AFTER).await;
         }
     }

@@ -77,9 +77,9 @@ impl Notify {
         }
     }
 
-    /// Records that a watch has finished starting: either it knows its start index and so cannot
-    /// miss a change, or it has failed. Sends `READY=1` to systemd once all watches have finished
-    /// starting.
+    /// Records that the hook `name` no longer delays startup, for example because it is watching
+    /// its keys or has failed. Sends `READY=1` to systemd once this has been recorded for all
+    /// hooks.
     pub(super) fn mark_started(&self, name: &str) {
         let mut missing = self.missing.borrow_mut();
         if missing.remove(name) && missing.is_empty() {

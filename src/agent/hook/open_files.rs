@@ -6,11 +6,12 @@ use std::sync::OnceLock;
 
 use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 
-/// The number of file descriptors to keep free for spawning a command, and for concurrent file
-/// writes.
+/// The number of file descriptors that must stay free while a command is spawned, for the spawn
+/// itself and for concurrent file writes.
 ///
-/// During a spawn, this process lowers its open-file limit, so that the command inherits the
-/// original limit. It skips that step if fewer than `SPARE` descriptors would stay free.
+/// This process runs with a raised open-file limit, and lowers it during a spawn so that the
+/// command inherits the original limit. It does not lower the limit if fewer descriptors would stay
+/// free.
 const SPARE: rlim_t = 256;
 
 /// The soft limit on open files that this process started with. Set only if the limit was raised.
@@ -26,12 +27,12 @@ pub(crate) fn raise_open_files() {
     }
 }
 
-/// Calls `spawn` with this process's open-file limit temporarily lowered to the value that it had
-/// at startup, so that the child inherits that value. The raised limit would harm programs that use
-/// `select`, or that close every possible descriptor.
+/// Calls `spawn` so that the child inherits the open-file limit that this process started with.
+/// This process has since raised its limit, and a high limit harms programs that use `select` or
+/// close every possible descriptor.
 ///
-/// The limit is not lowered if too few descriptors would stay free. Calls cannot race, because all
-/// commands are spawned on one thread.
+/// Lowers this process's own limit during the call, unless too few descriptors would stay free.
+/// Calls cannot race, because all commands are spawned on one thread.
 ///
 /// Setting the limit only in the child would need either `pre_exec`, which is unsafe, or a wrapper
 /// program, which would hide spawn errors.

@@ -75,8 +75,9 @@ impl OutputTail {
             () = lingering => {}
         }
 
-        // A daemon started by the command still has the pipe open. Let `cat` take over reading it, so that the daemon
-        // does not get SIGPIPE when this process exits.
+        // The command has ended, but a background process that it started still has the pipe open.
+        // Let `cat` take over reading, so that the background process does not get SIGPIPE after
+        // this program exits.
         if let Ok(pipe) = pipe.try_into() {
             let _ = Command::new("cat")
                 .stdin::<Stdio>(pipe)

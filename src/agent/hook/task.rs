@@ -62,9 +62,9 @@ impl HookTask {
 
             let may_restart = self.is_from_key && *self.stage.borrow() == Stage::Running;
             match ended {
-                // After a hook's definition is edited in its key, the hook keeps its old rollout
-                // and rollback settings until the new definition has succeeded once. It then exits
-                // with 0, so that this loop restarts it with the new settings.
+                // Restart the hook with its new settings. When a definition in a key is edited, the
+                // hook keeps its old rollout and rollback settings until the new definition has
+                // succeeded once. The hook then exits with 0.
                 //
                 // The hook may no longer use its old rollout, so wake the task that unregisters
                 // this host from unused rollouts.

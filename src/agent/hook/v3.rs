@@ -74,8 +74,8 @@ pub(super) fn to_text<'k>(key: &'k [u8], warnings: &mut Warnings) -> Option<&'k 
     text
 }
 
-/// Returns whether `key` contains a NUL byte. If so, adds a warning, because the key cannot be
-/// passed in an environment variable.
+/// Returns whether `key` contains a NUL byte, and so cannot be passed to the hook's command in an
+/// environment variable. For such a key, adds a warning that the key is skipped.
 pub(super) fn has_nul(key: &str, warnings: &mut Warnings) -> bool {
     let has_nul = key.contains('\0');
     if has_nul {
@@ -246,12 +246,13 @@ async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> 
     }
 }
 
-/// Waits until the part of the watched keys that the user may read differs from `known`, and then
-/// returns an error that ends the watch. Polls for this, because the server does not notify a watch
-/// of new permissions.
+/// Waits until the user's permission to read the watched keys differs from `known`, and then
+/// returns an error that ends the watch. Polls, because the server does not notify a watch of new
+/// permissions.
 ///
-/// If `known` is `Whole` or `Prefix`, the user has all the permissions that a hook normally needs.
-/// One unchanged result then stops the polling, and the future never completes.
+/// If `known` is `Whole` or `Prefix`, the user already has all the permissions that a hook normally
+/// needs. In that case, they are checked only once. If they are unchanged, the future never
+/// completes.
 async fn wait_for_permission_change(
     client: Arc<Client>,
     subject: Subject,
@@ -286,8 +287,8 @@ pub(super) struct RunningWatch {
     subject: Subject,
     watch: Watch,
     pub(super) coverage: Coverage,
-    /// A future that resolves to an error once the user's permissions cover a different range of
-    /// keys. The error ends the watch.
+    /// A future that returns an error once the user's read permissions no longer match `coverage`.
+    /// The error ends the watch, because a running watch cannot change its key range.
     outdated: BoxFuture<'static, Error>,
 }
 
@@ -302,9 +303,9 @@ impl RunningWatch {
             error = &mut self.outdated => return Err(error),
         };
 
-        // The watch covers only the keys that the user could read when it started, and does not
-        // notice new permissions, even when it resumes. So once it is established, start polling
-        // for a change of permissions. Such a change ends the watch through `self.outdated`.
+        // A watch never picks up keys that became readable after it started, even when it resumes.
+        // If this watch could miss keys that way (`may_widen`), start polling for a change of
+        // permissions once it is established. Such a change ends the watch through `self.outdated`.
         let is_resumed_prefix = self.coverage == Coverage::Prefix && self.is_continuous();
         let may_widen = self.coverage.is_partial() || is_resumed_prefix;
         if may_widen && matches!(event, WatchEvent::Established { .. }) {

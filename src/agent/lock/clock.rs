@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// The maximum length of one sleep. Sleeping in short steps lets the process notice quickly that
-/// the host has resumed from suspend.
+/// The maximum length of one sleep in `sleep_until`. Tokio's timers stop while the host is
+/// suspended, so one long sleep could end far past the deadline.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns the time since boot, including any time for which the host was suspended.

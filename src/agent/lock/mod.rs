@@ -40,12 +40,13 @@ pub(crate) use tie::{Contender, Turn};
 /// The offset that is added to a fatal signal's number to form the exit code, as in a shell.
 pub(crate) const CODE_SIGNALLED: i32 = 128;
 
-/// The time to wait for the request that joins the lock's queue, if a signal arrives while it is in
-/// flight. Waiting lets this process remove its new queue key before it exits.
+/// The maximum time for which a signal delays this process's exit while the request that creates
+/// its lock queue key is in flight. The process waits so that it can remove the new key, which
+/// would block the lock until its TTL expires.
 const CREATE_GRACE: Duration = Duration::from_secs(2);
 
-/// The time allowed for finding out whether this host is drained, after the lock is granted. If
-/// that is still unknown then, the job fails.
+/// The time allowed, once the lock is granted, for finding out whether this host is drained. A
+/// drained host must not run the job, so the job fails if there is no answer in time.
 const DRAIN_CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A command to run while holding the lock `key`.
@@ -135,8 +136,9 @@ impl Job<'_> {
             node.wait_for_rivals(&mut rivals).await?;
 
             let deadline = *deadline.get_or_insert(clock::now() + DRAIN_CHECK_TIMEOUT);
-            // Check that this host is not drained. If the check fails, use the last known drain
-            // state, which is recent because the cluster has just granted the lock.
+            // Refresh the host's drain state, because a drained host must not use the lock. If the
+            // request fails, use the last known state. It should be recent, since the cluster was
+            // reachable when it granted the lock a moment ago.
             let checked = self.drain.check((ttl / 6).min(CHECK_TIMEOUT)).await;
             match (self.drain.state(), checked) {
                 (HostState::Drained(_), _) => return Ok(false),

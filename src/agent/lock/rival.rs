@@ -18,17 +18,18 @@ use crate::host::stderr;
 use crate::proto::{KeyValue, RangeRequest, SortOrder, SortTarget};
 use crate::util::backoff::Backoff;
 
-/// The backoff for polling the lock of the same name in the other keyspace (v2 or v3). Polling
-/// happens only while the name is in use in both keyspaces, and only the first process in a lock's
-/// queue polls.
+/// The backoff with which the first process in a v2 lock's queue polls the v3 lock of the same
+/// name, and vice versa. The two locks exclude each other. Polling happens only while both are in
+/// use.
 const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// The timeout for reading a lock's v2 and v3 queues. It is longer than a member's own timeout for
 /// a request during a leader election.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The number of consecutive read failures after which the error is shown to the user. It applies
-/// when a v2 lock checks the v3 lock of the same name, and vice versa.
+/// The number of consecutive failures to read the same lock in the other keyspace (v2 or v3), after
+/// which the error is shown to the user. A v3 lock that cannot connect may then also assume that
+/// there is no v2 API.
 const FAILURES_MAX: u32 = 5;
 
 /// An error in checking whether the same lock is held or awaited in the other keyspace (v3 for a v2
@@ -64,10 +65,11 @@ pub(crate) struct Rivals {
     name: String,
     polling: Backoff,
     failures: u32,
-    /// Whether any process was ever seen queueing for this lock in the other keyspace.
+    /// Whether any process was ever seen queueing for this lock in the other keyspace (v2 or v3).
     ///
-    /// If that keyspace cannot be read at all, the command may start anyway, with a warning. Once
-    /// this flag is set, the command waits instead, because the other process may hold the lock.
+    /// This decides what happens if that keyspace cannot be read at all. If false, the command may
+    /// start anyway, with a warning. If true, the command waits, because the other process may hold
+    /// the lock.
     has_seen_any: bool,
     last_line: String,
 }
@@ -89,12 +91,12 @@ impl Rivals {
     }
 
     /// Checks for holders and waiters of the same lock in the other keyspace (v2 or v3), with a
-    /// linearizable read. Returns the next step for `contender`, and sleeps first if that is
+    /// linearizable read. Returns the next step for `contender`. Sleeps before returning
     /// [`Turn::Wait`].
     ///
-    /// For a v3 lock, after repeated connection failures this method may assume that the endpoint
-    /// has no v2 API, and let the job run. An outage causes the same failures, so between calls the
-    /// caller must check that the v3 API still responds.
+    /// For a v3 lock, the caller must check between calls that the v3 API still responds. Without
+    /// that check, this method could mistake an outage for an endpoint that has no v2 API, and let
+    /// the job run. Both appear as repeated connection failures.
     pub(crate) async fn check(&mut self, contender: &Contender) -> Turn {
         let read = self.read_anywhere().await;
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
@@ -153,10 +155,11 @@ impl Rivals {
         }
     }
 
-    /// Reads the head of each queue for the same lock in the other keyspace (v2 or v3).
+    /// Reads the first contenders for this lock in the other keyspace: v3 if this process uses v2,
+    /// and vice versa. Locks of the same name exclude each other across the two keyspaces.
     ///
-    /// Falls back to the local daemon's socket if the configured endpoints give no access to that
-    /// keyspace. For example, after a migration from etcd, only the local socket serves v2.
+    /// Falls back to the local daemon's socket if the configured endpoints give no access to the
+    /// other keyspace. For example, after a migration from etcd, only the local socket serves v2.
     async fn read_anywhere(&mut self) -> Result<Vec<Contender>, Unread> {
         let read = self.read().await;
         if matches!(read, Err(Unread::Hidden(_) | Unread::PartlyHidden(_)))
@@ -206,9 +209,9 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
         Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
             return Ok(Vec::new());
         }
-        // The endpoint does not serve the v2 API. If the response has no store index, the server is
-        // etcd 3, so report that nobody holds the v2 lock. If it has an index, the server is
-        // oxetcd, where a v2 lock may still be held through another endpoint.
+        // If the server is etcd 3 without the v2 API, nobody can hold a v2 lock. Recognize etcd by
+        // the missing store index. If oxetcd refuses the v2 API, fail in the next arm instead,
+        // because a v2 lock may still be held through another endpoint.
         Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
             return Ok(Vec::new());
         }
@@ -328,8 +331,9 @@ fn is_contender(found: &KeyValue, prefix: &str) -> bool {
         && !is_inherited("ETCD_LOCK_KEY", &found.key)
 }
 
-/// Returns whether the environment variable `variable` equals `holder`, which means that the lock's
-/// holder started this process. Waiting for the lock would then deadlock.
+/// Returns whether this process was started by the lock's holder, so that waiting for the lock
+/// would deadlock. A holder passes its key or index to its command in the environment variable
+/// `variable`, so this compares that variable with `holder`.
 fn is_inherited(variable: &str, holder: &[u8]) -> bool {
     env::var_os(variable).is_some_and(|value| value.as_encoded_bytes() == holder)
 }

@@ -59,14 +59,14 @@ impl Drop for Terminal {
     }
 }
 
-/// Returns whether another process in this shell job may need the terminal. The command that runs
-/// under the lock is normally moved to the foreground at once. If the terminal may be shared, that
-/// is delayed until the command tries to use it.
-///
-/// Two cases are detected:
+/// Returns whether another process in this shell job may need the terminal. That is assumed in two
+/// cases:
 ///
 /// - Stdout is a pipe, which may lead to a pager.
 /// - Stdin is a device such as `/dev/null`, as when a script starts this process with `&`.
+///
+/// The command that runs under the lock is then moved to the foreground only when it tries to use
+/// the terminal, instead of at once.
 fn may_be_shared() -> bool {
     let kind = |path| std::fs::metadata(path).map(|metadata| metadata.file_type());
     kind("/dev/stdout").is_ok_and(|kind| kind.is_fifo())

@@ -13,12 +13,13 @@
 
 use crate::agent::hook::Api;
 
-/// The marker that precedes a list of IDs in a lock key's value, as in `after=12,34`. The IDs name
-/// the processes in the other keyspace that may take the lock first.
+/// The marker that precedes a list of IDs in a lock key's value, as in `after=12,34`. The key's
+/// owner promises to let the processes with those IDs go first. They want the same lock in the
+/// other keyspace (v2 or v3).
 const NOTE: &str = "after=";
 
-/// The process at the head of a lock's queue in one keyspace. It competes with the head of the
-/// queue in the other keyspace.
+/// The process at the head of a lock's queue in one keyspace. A v2 lock and a v3 lock of the same
+/// name exclude each other, so the heads of their two queues compete.
 #[derive(Clone, Debug)]
 pub(crate) struct Contender {
     /// The index or revision at which the contender's key was created.

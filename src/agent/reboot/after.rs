@@ -179,8 +179,9 @@ pub(super) async fn give_back(
     if let Some(daemon) = find_daemon(session, pending)?
         && let Some(records) = daemon.fetch_records().await?
     {
-        // Ask to end the drain even if the host is not drained yet. If an earlier drain request is
-        // still in flight, the cluster will then reject that request.
+        // End the drain even if the host is not drained yet, because the request that starts the
+        // drain may still be in flight. After `end_drain`, the cluster rejects that older request
+        // as outdated.
         daemon.end_drain().await?;
 
         // Wait for this host's services to come back. The next host may reboot as soon as the lock

@@ -24,11 +24,12 @@ use crate::fleet::report::{DEAD, Items, NOT_RUNNING, Role};
 use crate::fleet::rollout::advice::{format_command, format_override, format_release};
 use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, QueueStatus, Verdict};
 
-/// How long the first reboot attempt waits for a failing hook, such as a load balancer's, to drop
-/// this host's services. The attempt is then cancelled, which ends the drain, and is retried.
+/// The initial time that a drained host waits for a failing hook, such as a load balancer's, to
+/// apply the withdrawal of the host's services. After that, the host ends its drain and tries the
+/// reboot again.
 ///
-/// The wait doubles with each attempt. If the drain itself makes the hook fail, a fixed short wait
-/// would withdraw and announce the services over and over in quick succession.
+/// The wait doubles with each attempt, up to `FOLLOWER_GRACE_MAX`. If the drain itself makes the
+/// hook fail, a fixed short wait would make the services flap.
 const FOLLOWER_GRACE_MIN: Duration = Duration::from_secs(5);
 const FOLLOWER_GRACE_MAX: Duration = Duration::from_secs(80);
 
@@ -54,8 +55,9 @@ struct Reboot<'a, S> {
     /// The locked file that records the pending reboot, or `None` while this process does not hold the file lock.
     record: Option<PendingFile>,
     pending: Option<Pending>,
-    /// The time at which this process first saw that the host is drained. The drain's timeouts
-    /// count from it. It is reset during a cluster outage.
+    /// The time from which the drain's timeouts count: when this process first saw that the host is
+    /// drained. A cluster outage restarts the timeouts, because announcers cannot withdraw their
+    /// keys during an outage.
     drained_at: Option<Instant>,
     /// The reason why this reboot waits in the cluster's queue, and the time at which that reason first appeared.
     queued: Option<(Obstacle, Instant)>,
@@ -133,9 +135,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     /// Asks the local daemon for this host's name and role.
     ///
-    /// A daemon that is still starting may have no socket yet, so the host would seem to have no
-    /// daemon. To avoid that mistake, first reads the reboot lock as a test, and fails if the
-    /// cluster does not respond yet.
+    /// First reads the reboot lock, only to fail early if the cluster does not respond yet. Without
+    /// that test, a daemon that is still starting and has no socket would be mistaken for a missing
+    /// daemon.
     async fn identify(&mut self) -> Result<(), RebootFailure> {
         Lock::read(self.session.client()).await?;
 
@@ -275,10 +277,10 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 return Ok(Some(RebootPause::Restraint(reason)));
             }
             RebootStep::WaitFor(reason) if is_locked_out => {
-                // If the reboot lock has no named holder, leave the cluster's reboot queue. This
-                // host is then blocked by the lock's `--max` limit, or by CoreOS's locksmith, which
-                // records no name. The queue knows about neither, and would keep other hosts
-                // waiting behind this one.
+                // This host cannot get the reboot lock. If no holder has a name, the cause is the
+                // lock's `--max` limit, or a holder that uses CoreOS's locksmith. The cluster's
+                // reboot queue knows about neither, so leave the queue to avoid blocking the hosts
+                // behind this one.
                 if lock.holders.iter().all(|holder| holder.name.is_none()) {
                     self.leave_queue().await?;
                 }
@@ -357,9 +359,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             );
         }
 
-        // Start a new pending-reboot record, discarding any record of an earlier attempt. That
-        // attempt no longer holds the reboot lock, so the services that it recorded need not be
-        // waited for.
+        // Save a new pending-reboot record, discarding that of any earlier attempt. The old record
+        // lists services to wait for, but they no longer matter, because that attempt no longer
+        // holds the reboot lock.
         self.pending = None;
         self.save(|_| {})?;
         if self.queued.is_none() {
@@ -368,8 +370,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
         let taken = lock.take(self.session.client(), &self.own).await;
         if matches!(taken, Err(RebootFailure::Fatal(_))) {
-            // Delete the pending-reboot file, so that no later step tries to release the lock. The
-            // lock was not taken, and releasing it would fail with the same error.
+            // Delete the pending-reboot file that `save` wrote above, so that no later step tries
+            // to release the lock. The lock was not taken, and releasing it would fail with the
+            // same error.
             self.forget()?;
         }
         taken?;
@@ -503,8 +506,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         self.record.iter().try_for_each(PendingFile::remove)
     }
 
-    /// Cancels the pending reboot, except in two cases: the host is already going down, or it has
-    /// not recovered from an earlier reboot.
+    /// Cancels the pending reboot, and releases the reboot lock. Keeps the lock if the host may
+    /// already be shutting down, or has not recovered from an earlier reboot.
     async fn call_off(&mut self) {
         let (Some(record), Some(pending)) = (&self.record, &self.pending) else {
             return;
@@ -531,15 +534,15 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     }
 }
 
-/// Describes the rollout turn on this host that blocks the reboot, if any. The rule depends on
-/// whether turns and reboots share one queue, as they do from cluster version 5 on:
+/// Describes the rollout turn on this host that blocks the reboot, if any.
 ///
-/// - Without the shared queue, any turn that the host holds blocks the reboot.
-/// - With it, only a turn that is still running blocks the reboot. A host that holds the turn of a
-///   failed change can thus reboot.
+/// Below cluster version 5, any turn that the host holds blocks the reboot. From version 5 on,
+/// turns and reboots share one queue (`has_shared_queue`), and there are two exceptions:
 ///
-/// `will_ask` means that the host is about to queue for the reboot. With the shared queue, the
-/// result is then `None`, because the queue itself makes the reboot wait for the turn.
+/// - A turn that is held but no longer running, as after a failed change, does not block the
+///   reboot.
+/// - If the host is about to queue for the reboot (`will_ask`), returns `None`, because the queue
+///   itself makes the reboot wait for the turn.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
     if records.has_shared_queue && will_ask {
         return None;

@@ -1,5 +1,6 @@
-//! The file that records a pending reboot. The file is written before the reboot lock is taken, and
-//! removed after the lock is released.
+//! The file that records a pending reboot, so that the host knows after booting that it must
+//! release the reboot lock. The file is written before the lock is taken, and removed after the
+//! lock is released.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind};

@@ -9,8 +9,8 @@ use jiff::{ToSpan, Zoned};
 
 use crate::util::{duration, environment_file, user_file};
 
-/// The names of locksmith's environment variables for the reboot window. The cloud-config section
-/// `coreos.locksmith` sets them.
+/// The environment variables that define the reboot window. Their names come from locksmith,
+/// CoreOS's reboot manager. The cloud-config section `coreos.locksmith` sets them.
 pub(crate) const START_VARIABLE: &str = "REBOOT_WINDOW_START";
 pub(crate) const LENGTH_VARIABLE: &str = "REBOOT_WINDOW_LENGTH";
 

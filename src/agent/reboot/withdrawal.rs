@@ -15,10 +15,10 @@ use crate::fleet::rollout::to_service_keys;
 const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
 
 /// How long a reboot waits, after `stop-delay`, for a hook such as a load balancer's to confirm a
-/// service's withdrawal. The reboot then proceeds with a warning.
+/// service's withdrawal. After this time, the reboot proceeds with a warning.
 ///
-/// There is no timeout if the cluster requires the confirmation, as it normally does for a healthy
-/// instance of a redundant service.
+/// Applies only if the confirmation is optional. For a healthy instance of a redundant service, the
+/// cluster normally makes it mandatory.
 const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a reboot still waits for while the host is being drained.
@@ -37,9 +37,11 @@ pub(super) struct DrainProgress {
 impl DrainProgress {
     /// Determines what a drain that began `age` ago is still waiting for.
     ///
-    /// The drain waits for hooks, such as a load balancer's, to apply the removal of each service
-    /// key. It normally gives up on a slow or failing hook with a warning. For the keys in
-    /// `needs_followers` it keeps waiting, unless the service itself is failing.
+    /// The drain waits for hooks, such as a load balancer's, to apply the removal of each service's
+    /// key. It normally gives up on a slow or failing hook with a warning.
+    ///
+    /// `needs_followers` lists the keys that the hooks must drop before the host may reboot. The
+    /// drain does not give up on those keys, unless the service itself is failing.
     pub(super) fn of(items: &Items, needs_followers: &[String], age: Duration) -> Self {
         let mut progress = Self::default();
         let is_within_timeout = age < DRAIN_TIMEOUT;

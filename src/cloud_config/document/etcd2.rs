@@ -260,9 +260,9 @@ fn to_listen_address(url: &str, has_certificate: bool) -> String {
 
 /// Validates `initial-cluster-state`, whose value `existing` forbids creating a new cluster.
 ///
-/// Passes `existing` to the daemon only if discovery is used. Without discovery, this host is left
-/// out of `ETCD_PEERS` instead. A host that is missing from its own peer list never creates a
-/// cluster.
+/// Passes `existing` to the daemon only if discovery is used. Without discovery, this host has
+/// already been left out of `ETCD_PEERS`, which has the same effect: a host that is missing from
+/// its own peer list never creates a cluster.
 fn set_state(values: &Values, variables: &mut Variables, report: &mut Report) {
     match values.get("initial_cluster_state") {
         Some((state, position)) if state == "existing" => {

@@ -167,9 +167,9 @@ fn setting(shape: Shape, entry: &Entry<'_>, what: &str, report: &mut Report) -> 
         }
         Shape::Text | Shape::Texts | Shape::Command | Shape::Number | Shape::Mode => {
             let text = entry.text(what, report)?;
-            // Pass an unquoted mode without a leading zero, such as `644`, as a number, so that the
-            // hook's validation rejects it. YAML reads such a value as decimal, but file modes are
-            // octal.
+            // YAML reads an unquoted mode without a leading zero, such as `644`, as decimal, but
+            // file modes are octal. Keep such a mode as a number, because the hook's validation
+            // then rejects it.
             let is_decimal = matches!(shape, Shape::Mode)
                 && node.plain().is_some_and(|mode| !mode.starts_with('0'));
             let is_numeric = is_decimal || matches!(shape, Shape::Number);

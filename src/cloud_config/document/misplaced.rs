@@ -51,8 +51,8 @@ pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
         }
 
         // Look for etcd options that were put at the top level by mistake. Skip `proxy` and entries
-        // whose value is a mapping, because those may belong to other tools. `etcd-roles` is always
-        // checked.
+        // whose value is a mapping, because those may belong to other tools. Check `etcd-roles`
+        // even if it is a mapping, because it is this program's own section.
         let may_be_option = !entry.value.is_map() && entry.name != "proxy";
         if may_be_option || entry.name == "etcd_roles" {
             search.check_key(entry);

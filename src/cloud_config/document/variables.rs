@@ -254,8 +254,9 @@ pub(super) fn fleet(node: &Node, variables: &mut Variables, report: &mut Report)
     }
 }
 
-/// Returns the first systemd specifier in `text`, such as `%H`. Old cloud-configs may expect
-/// systemd to expand specifiers, because coreos-cloudinit did not escape them.
+/// Returns the first systemd specifier in `text`, such as `%H`, so that the caller can warn that it
+/// will not be expanded. Old cloud-configs may rely on the expansion, because coreos-cloudinit
+/// passed specifiers to systemd unescaped.
 fn find_specifier(text: &str) -> Option<&str> {
     let mut rest = text;
     while let Some(at) = rest.find('%') {

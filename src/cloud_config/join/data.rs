@@ -145,8 +145,9 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
             .any(|peer| peer.is_same_endpoint(address))
     };
 
-    // A single-member cluster keeps its data only if the other hosts join it. Hosts join the listed
-    // peer with the lowest address, so check that this host is that peer.
+    // If this host is the only member, the new options keep its cluster only if they make the other
+    // hosts join this host. Hosts join the listed peer with the lowest address (`founder`), so
+    // check that this host is that peer.
     if member.is_alone {
         let is_static_list = get(next, "ETCD_CLUSTER_SIZE")
             .or(get(next, "ETCD_INITIAL_CLUSTER"))
@@ -156,9 +157,9 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
         return !is_founder;
     }
 
-    // If the cluster options are unchanged, assume that they still name the same cluster. Comparing
-    // addresses would fail for a discovery token or a DNS name, which the stored member list does
-    // not contain.
+    // If the cluster options are unchanged, assume that they still name this member's cluster. The
+    // address comparison below is not enough, because the options may use a discovery token or a
+    // DNS name that is not in the stored member list.
     let is_unchanged = CLUSTER_OPTIONS
         .iter()
         .all(|name| get(current, name) == get(next, name));

@@ -47,9 +47,9 @@ pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Resul
         return Err(Refusal::NoOptions);
     }
 
-    // Refuse invalid etcd options, because a join is interactive and the operator will see the
-    // error. At boot, invalid options are written anyway, so that the daemon fails and its status
-    // shows why.
+    // Refuse invalid etcd options, because an operator runs `--join` by hand and will see the
+    // error. A run at boot behaves differently: it writes the invalid options, so that the daemon
+    // fails and its status shows why.
     let findings = report.findings();
     if findings
         .iter()

@@ -105,8 +105,8 @@ impl Plan {
         }
     }
 
-    /// Plans to start `etcd-hooks.service`, even if the host has no local hooks. Does nothing if
-    /// `coreos.units` masks that unit or sets a `command` for it.
+    /// Plans to start `etcd-hooks.service`, which a host needs for hooks from keys even if it has
+    /// no local hooks. Does nothing if `coreos.units` masks that unit or sets a `command` for it.
     fn keep_hook_service_running(&mut self, document: &Document) {
         let has_command = document.units.iter().any(|unit| {
             let is_service = unit
@@ -129,8 +129,9 @@ impl Plan {
         self.write(path, text.into_bytes(), Notify::Nothing);
     }
 
-    /// Stops the units of removed hooks, and starts, restarts or stops `etcd-hooks.service` as
-    /// needed. Units listed in `coreos.units` are skipped.
+    /// Queues the `systemctl` commands that stop the units of removed hooks, and that start,
+    /// restart or stop `etcd-hooks.service`. Skips units listed in `coreos.units`, because those
+    /// are already queued.
     fn queue_hook_services(&mut self, hooks: &HookChanges) {
         for hook in &hooks.remove {
             let unit = format!("etcd-hook@{}.service", hook.name);

@@ -51,11 +51,11 @@ pub struct Remaining {
     /// The commands in the order in which to run them: units are enabled and systemd is reloaded
     /// before any unit is started or stopped.
     pub commands: Vec<Command>,
-    /// The systemctl commands issued since boot, as `(verb, unit)` pairs. They are saved for later
-    /// runs.
+    /// The systemctl commands issued since boot, as `(verb, unit)` pairs. They are saved so that a
+    /// later run of `etcd-cloudinit` does not repeat a command for an unchanged unit.
     ///
-    /// Each pair comes with its index in `commands`, so that the pair can be left out if the
-    /// command fails. The index is `None` for a command that an earlier run issued.
+    /// Each pair comes with its index in `commands`, so that a command that fails is not saved. The
+    /// index is `None` for a command that an earlier run issued.
     pub queued: Vec<((String, String), Option<usize>)>,
 }
 

@@ -99,8 +99,9 @@ pub(super) fn is_secret(name: &str) -> bool {
     name.ends_with("_PASSWORD")
 }
 
-/// Returns the unit settings that let `etcd.service` write to a custom data directory.
-/// The directory is created when the service starts, because its file system may not be mounted earlier.
+/// Returns the unit settings that let `etcd.service` write to a custom data directory. They also
+/// create the directory when the service starts, because its file system might not be mounted
+/// before then.
 fn allow_data_directory(directory: &str) -> String {
     if !directory.starts_with('/') || Path::new(directory).starts_with(DATA_DIRECTORY) {
         return String::new();

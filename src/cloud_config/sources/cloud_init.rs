@@ -103,9 +103,9 @@ fn has_lost_document(given: &[u8], merged: &[u8]) -> bool {
         && (has_item(text.as_bytes()) || parts.any(|part| has_item(&part)))
 }
 
-/// Returns whether `text` appears to have a `write_files` item with the path [`DOCUMENT`]. Returns
-/// false for a script. Stops searching at the first Jinja `if`, because later lines may be
-/// conditional.
+/// Returns whether the user-data `text` appears to have a `write_files` item with the path
+/// [`DOCUMENT`]. Returns false for a script. If the user-data is a Jinja template, ignores
+/// everything from the first `{% if` on, because those lines may never be rendered.
 fn has_item(text: &[u8]) -> bool {
     let lines = text
         .split(|byte| *byte == b'\n')

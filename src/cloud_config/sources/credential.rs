@@ -20,9 +20,8 @@ const NAME: &str = "etcd.cloud-config";
 /// Loads the cloud-config from the systemd credential, or from cloud-init's user-data if the
 /// credential is missing.
 ///
-/// The credential's file may itself have been copied from the user-data. Unless it has since been
-/// edited on this host, the user-data is then preferred. The copy may be stale, or truncated
-/// because of a typo in the user-data.
+/// Also prefers the user-data if the credential is just an unedited copy of the cloud-config in it.
+/// Such a copy may be stale, or truncated because of a typo in the user-data.
 ///
 /// # Errors
 ///
@@ -69,8 +68,8 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
 /// Returns whether the user-data configures etcd in exactly one place: a top-level `coreos`
 /// section, or a document embedded in `write_files`.
 ///
-/// Empty user-data gives false. A host therefore keeps its stored document if an operator clears
-/// the user-data.
+/// Returns false for empty user-data, so the document that is stored on this host stays in use if
+/// an operator clears the user-data.
 fn has_one_document(user_data: &Loaded) -> bool {
     let bytes = user_data.bytes.as_deref().unwrap_or_default();
     if let Some(found) = embedded::extract(bytes) {
@@ -79,7 +78,8 @@ fn has_one_document(user_data: &Loaded) -> bool {
 
     let text = String::from_utf8_lossy(bytes);
     // No document could be extracted from `write_files`, so look for a top-level `coreos` section.
-    // Also accept a `write_files` section if the text mentions the document's path. The item may be
-    // malformed, and the parser should run to report that mistake.
+    //
+    // Also return true if the user-data has `write_files` and mentions the path `DOCUMENT`. The
+    // entry for that path may be malformed, and the parser should run to report the mistake.
     text.contains("\ncoreos:") || text.contains(DOCUMENT) && embedded::has_section(bytes)
 }

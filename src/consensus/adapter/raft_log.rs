@@ -38,8 +38,9 @@ pub(crate) struct RaftLog {
 }
 
 impl RaftLog {
-    /// Creates the log from a recovered snapshot and the entries after it. Later compactions keep up to `trailing_entries`
-    /// entries before the snapshot.
+    /// Creates the log from a recovered snapshot and the entries after it. `trailing_entries` is
+    /// the maximum number of entries that `compact` keeps for lagging followers, although a
+    /// snapshot covers them.
     pub(crate) fn new(
         hard_state: HardState,
         snapshot: SnapshotMeta,

@@ -47,8 +47,11 @@ impl Core {
         self.last_forwarded.extend(last.map(|last| (from, last)));
     }
 
-    /// Removes from `retries` the writes that are already applied, and fails their requests. Their
-    /// effects reached this member in a snapshot, so it has no results to return.
+    /// Removes from `retries` the writes that the store has already applied, and fails them with
+    /// `Refused::Unanswered`.
+    ///
+    /// This happens if a write reached this member as part of a snapshot. The member then never
+    /// executed the write, and has no result to return.
     pub(super) fn refuse_skipped(&mut self, retries: &mut Vec<Forwarded>) {
         self.applier.with_store(|store| {
             for skipped in retries.extract_if(.., |retry| store.has_applied(retry.id)) {

@@ -16,8 +16,8 @@ impl Core {
     /// Campaigns at once if this member is the only voter: waiting for an election timeout is not necessary.
     pub fn campaign_if_alone(&mut self) {
         if self.applier.configuration().voters == [self.settings.member.get()] {
-            // Ignore a failure, which means that committed entries must be applied first. The
-            // member then campaigns after the election timeout instead.
+            // Ignore the error. `campaign` fails if committed entries have yet to be applied, and
+            // the member then campaigns after the election timeout instead.
             let _ = self.raft.campaign();
         }
     }
@@ -93,10 +93,12 @@ impl Core {
         }
     }
 
-    /// Returns whether to pass a vote request to the raft crate.
+    /// Returns whether to pass a vote request to the raft crate. A request is dropped only to break
+    /// a tie, which would cause a split vote.
     ///
-    /// To avoid a split vote, this also breaks ties. If this member and the sender both request
-    /// pre-votes with equal logs, the member with the lower id abandons its campaign.
+    /// In a tie, this member and the sender both request pre-votes with equal logs. If this member
+    /// has the lower id, it abandons its campaign. If it has the higher id, it drops the sender's
+    /// requests for a while.
     pub(super) fn may_see_vote_request(&mut self, from: MemberId, message: &RaftMessage) -> bool {
         let local_last = self.last_entry();
         let raft = &mut self.raft.raft;
@@ -109,9 +111,9 @@ impl Core {
             return true;
         }
 
-        // Ignore the other candidate's request in a tie, which this member wins with its higher id.
-        // Stop ignoring it after half an election timeout, so that the other candidate can win if
-        // this member's campaign stalls.
+        // In a tie, this member has the higher id here, so drop the request. Stop dropping requests
+        // after half an election timeout, so that the sender can win if this member's campaign
+        // stalls.
         !is_tie || raft.election_elapsed > self.settings.election_ticks / 2
     }
 

@@ -11,8 +11,8 @@ use super::Core;
 use crate::store::mvcc::{Keyspace, Revision};
 use crate::store::{ClusterTime, Store};
 
-/// The divisor that sets how large the v3 history must be before it is compacted to free space. The
-/// threshold is `quota / QUOTA_SHARE_MIN`, but at most `LAG_BYTES / 2`. Without a threshold, a
+/// The divisor for the least amount of old v3 key versions that is worth compacting to free space.
+/// That amount is `quota / QUOTA_SHARE_MIN` bytes, capped at `LAG_BYTES / 2`. Without a minimum, a
 /// nearly full store would be compacted after every write.
 const QUOTA_SHARE_MIN: u64 = 64;
 
@@ -29,8 +29,8 @@ const LAG_BYTES: usize = 64 << 20;
 const URGENT_BYTES: usize = LAG_BYTES / 4;
 
 impl Core {
-    /// Records whether the operator has configured a retention for the v3 history. If so, this
-    /// module does not compact automatically.
+    /// Records whether the operator has configured a retention for the v3 history. A configured
+    /// retention replaces the default compaction policy of `choose_compaction`.
     pub(crate) fn keep_history(&mut self, is_kept: bool) {
         self.keeps_history = is_kept;
     }
@@ -59,12 +59,13 @@ impl Core {
         })
     }
 
-    /// Proposes a log entry that reclaims the memory of old v3 key versions, without waiting for
-    /// the next tick. Does so only in these cases:
+    /// Proposes a log entry that frees old v3 key versions, if that is too urgent to leave to the
+    /// next tick. It is urgent in two cases:
     ///
-    /// - An earlier compaction has left versions to free. They are freed in batches, one batch per
-    ///   log entry.
-    /// - The store is nearing its quota, and an automatic compaction is urgent.
+    /// - An earlier compaction has not freed all of its versions yet, because each log entry frees
+    ///   only one batch.
+    /// - The store is nearing its quota, old versions take more than `URGENT_BYTES`, and no history
+    ///   retention is configured.
     pub(super) fn hasten_maintenance(&mut self, now: Duration) {
         if !self.leads() || self.maintenance_proposed.is_some() {
             return;

@@ -34,7 +34,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(super) struct KnownEntries {
     /// The term and index of the last entry known to be committed. If this member's log has lost
-    /// that entry, the term is only a lower bound.
+    /// that entry, the term of the log's last entry may stand in as a lower bound for the real
+    /// term.
     committed: (u64, u64),
     /// The time until which this member does not vote (see `ABSTENTION_TIMEOUTS`).
     abstains_until: Duration,
@@ -56,11 +57,12 @@ impl Core {
         }
     }
 
-    /// Returns whether the log has all entries known to be committed, which a member needs in order
-    /// to campaign.
+    /// Returns whether this member's Raft log has all entries that are known to be committed. The
+    /// member may start an election only if it does.
     ///
-    /// A torn WAL record at startup may mean that entries were lost. In that case, returns false
-    /// for a while, to give peers time to report which entries were committed.
+    /// If the member found a torn WAL record at startup, it may have lost entries without knowing.
+    /// This function then returns false for a while, to give peers time to report which entries
+    /// were committed.
     pub(super) fn is_log_whole(&self) -> bool {
         self.last_entry() >= self.known_entries.committed && !self.abstains()
     }
@@ -105,9 +107,9 @@ impl Core {
     pub(super) fn check_for_losses(&mut self, from: MemberId, message: &mut RaftMessage) -> bool {
         match message.kind {
             RaftKind::Heartbeat => {
-                // A member that may have lost entries abstains from voting at startup. End that
-                // period, because the heartbeat carries the leader's commit index, which shows
-                // whether entries are missing.
+                // A member that may have lost log entries does not vote for a while after startup.
+                // End that wait now, because the heartbeat's commit index shows whether entries are
+                // missing.
                 self.known_entries.abstains_until = Duration::ZERO;
                 self.report_lost_entries(from, message);
             }

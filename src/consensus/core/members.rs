@@ -26,9 +26,9 @@ const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Number of election timeouts for which a leader tries to transfer leadership when its own removal is requested.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
-/// The number of election timeouts that this member must spend without a leader before it stops as
-/// a suspected clone. The suspicion comes from a peer, which reports that another process is
-/// running with this member's id.
+/// The number of election timeouts without a leader after which this member believes a peer's
+/// report that another process is running with this member's ID. This member then stops, on the
+/// assumption that it is the clone.
 const COPY_TIMEOUTS: u32 = 5;
 
 /// The timestamps that this member uses to decide whether the other members are alive.
@@ -109,8 +109,9 @@ impl PeerActivity {
         self.transfers_since = None;
     }
 
-    /// Records the time of a tick. A gap longer than `gap_max` means that this process was paused.
-    /// The peers' silence timers then restart, so that the pause does not make the peers look dead.
+    /// Records the time of a tick. A gap longer than `gap_max` means that this process was paused,
+    /// and could not hear its peers. In that case, resets `leads_since`, so that the pause does not
+    /// count towards the time that the peers have been silent.
     fn tick(&mut self, now: Duration, gap_max: Duration) {
         if now.saturating_sub(self.last_tick) > gap_max {
             self.leads_since = now;
@@ -191,9 +192,9 @@ impl Core {
         let due: Vec<MemberId> = learners.filter(is_due).collect();
 
         let voters = self.applier.configuration().voters.len();
-        // While the cluster is forming, promote no learner until enough are ready that a majority
-        // of the initial members will be voters. A smaller group of voters could lose its quorum
-        // through one failure, and then be unable to admit the remaining members.
+        // While the cluster is forming, delay promotions until the voters and the ready learners
+        // together make up a majority of the initial members. A smaller group of voters could lose
+        // its quorum through one failure, and then be unable to admit the remaining members.
         let is_early = self.applier.with_store(|store| {
             let ready = store.missing_voters().filter(|id| due.contains(id)).count();
             let expected = voters + store.missing_voters().count();
@@ -445,9 +446,9 @@ impl Core {
     /// The report is trusted only if `by` is a voter, and this member has had no leader for
     /// `COPY_TIMEOUTS` election timeouts.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
-        // `led_since` is the time at which `raft_status.leader` last changed, and `raft_status` can
-        // lag behind Raft. Require both to show no leader, because only then is `led_since` the
-        // time at which the leader was lost.
+        // Check `raft_status.leader` as well as `self.leader()`, because `raft_status` can lag
+        // behind Raft. `led_since` is the time at which `raft_status.leader` last changed, so it
+        // tells when the leader was lost only once that field is `None`.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
         let leaderless = now.saturating_sub(self.raft_status.led_since);
         !has_leader

@@ -1,11 +1,12 @@
 //! Prevents split brain while some of a cluster's initial voters have not joined.
 //!
 //! Raft counts only the voters that have joined, so its quorum may be a minority of the initial
-//! voters. The missing voters could be serving as a second cluster, or still be running etcd.
+//! voters. The missing voters could be serving as a second cluster, or still be running etcd during
+//! a migration.
 //!
 //! Each read or write therefore waits for the *full quorum*: a majority of all initial voters must
-//! answer a heartbeat sent after the request arrived. Admitting a missing host needs only Raft's
-//! own quorum.
+//! answer a heartbeat sent after the request arrived. Admitting a missing voter is exempt, and
+//! needs only Raft's own quorum.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -24,32 +25,36 @@ use crate::store::Store;
 /// smaller.
 #[derive(Default)]
 pub(super) struct FullQuorum {
-    /// Whether the reachable voters are too few to form a majority. Initial voters that have not
-    /// joined count towards the total.
+    /// Whether the leader reaches too few voters to serve reads and writes. It needs a majority of
+    /// all voters, including those in the cluster's initial configuration that have not joined yet.
     pub(super) is_lost: bool,
-    /// Whether the leader must force a new Raft term, which resets each lease to its full TTL. The
-    /// reset is needed because clients cannot renew their leases while `is_lost` is set.
+    /// Whether the leader must force a new Raft term, which resets each lease to its full TTL. This
+    /// makes up for the time in which too few voters were reachable (`is_lost`), and clients could
+    /// not renew their leases.
     needs_new_term: bool,
     /// The voters that have responded to each pending read-index query, keyed by the context bytes
     /// that identify the query.
     responses: BTreeMap<Bytes, BTreeSet<MemberId>>,
-    /// The batches of writes that wait until a read-index query shows that enough voters are
-    /// reachable. Each batch has a sequence number, which also identifies its query.
+    /// The batches of writes that the leader has delayed until a majority of all voters, joined or
+    /// not, answers a read-index query. The `u64` is the batch's sequence number, and also the ID
+    /// of its query.
     held: VecDeque<(u64, Vec<Forwarded>)>,
     last_batch: u64,
 }
 
 impl Core {
-    /// Returns how many votes make a majority of all voters, including the initial voters that have
-    /// not joined yet. Returns `None` if Raft's own quorum is just as large.
+    /// Returns the size of a majority of all voters, counting the initial voters that have not
+    /// joined yet. Returns `None` if Raft's own quorum, which counts only the voters that have
+    /// joined, is just as large.
     pub(super) fn full_quorum_size(&self) -> Option<usize> {
         let voters = self.applier.configuration().voters.len();
         let missing = (self.applier).with_store(|store| store.missing_voters().count());
         Some(majority(voters + missing)).filter(|size| *size > majority(voters))
     }
 
-    /// Returns whether the responding voters form a majority, as a read-index query requires.
-    /// Initial voters that have not joined yet count towards the total.
+    /// Returns whether enough voters seem reachable to form the full quorum: a majority of all
+    /// voters, counting the initial voters that have not joined yet. If not, a read-index query
+    /// cannot succeed, so the leader sends none.
     pub(super) fn may_reach_full_quorum(&self) -> bool {
         let voters = self.applier.configuration().voters.len();
         !self.full_quorum.is_lost && self.full_quorum_size().is_none_or(|size| size <= voters)
@@ -57,9 +62,9 @@ impl Core {
 
     /// Returns whether this leader may expire keys and leases.
     ///
-    /// Raft's quorum ignores initial voters that have not joined yet, but those voters could be
-    /// serving as a second cluster. To prevent split brain, the leader must have heard recently
-    /// from enough voters to form a majority even with the missing voters included in the total.
+    /// If some of the cluster's initial voters have not joined yet, they could be serving as a
+    /// second cluster. Raft's quorum does not count them. To prevent split brain, the leader must
+    /// then have heard recently from a majority of all voters, joined or not.
     pub(super) fn may_expire(&self, now: Duration) -> bool {
         let has_responded = |size| {
             let liveness = self.liveness(now);
@@ -89,9 +94,9 @@ impl Core {
             self.full_quorum.needs_new_term =
                 (self.applier).with_store(|store| store.leases().count() > 0);
         } else if self.full_quorum.needs_new_term {
-            // Clients could not renew leases while the quorum was lost. Transfer leadership,
-            // because a new term restarts the leases' TTLs. Each tick retries until the transfer
-            // succeeds and clears `needs_new_term`.
+            // Enough voters are reachable again, but clients could not renew their leases during
+            // the outage. Transfer leadership, because a new Raft term resets each lease to its
+            // full TTL. This repeats on every tick until the transfer succeeds.
             self.transfer_leadership();
         }
 

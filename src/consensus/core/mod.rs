@@ -98,14 +98,15 @@ pub struct Core {
     /// The snapshot being installed, as (number of the raft crate's `Ready` batch, Raft index). The
     /// snapshot counts as applied once that batch is on disk.
     installing: Option<(u64, u64)>,
-    /// The timestamp of the last proposed entry that expires keys or updates the cluster clock.
-    /// Cleared once that entry is applied.
+    /// The timestamp of the last proposed entry that expires keys or updates the cluster clock,
+    /// until that entry is applied. It keeps the leader from proposing the same expiries again.
     clock_proposed: Option<ClusterTime>,
-    /// The timestamp of the last proposed entry that compacts the v3 history or expires leases.
-    /// Cleared once that entry is applied.
+    /// The timestamp of the last proposed entry that compacts the v3 history or expires leases,
+    /// until that entry is applied. While it is set, `propose_maintenance` does nothing.
     maintenance_proposed: Option<ClusterTime>,
-    /// The v3 revision at the time when this leader last proposed to free compacted key versions.
-    /// `None` while no such maintenance is due.
+    /// The v3 revision at which this leader last proposed to free compacted key versions.
+    /// `count_steps` counts the writes since then, so that freeing keeps up with the write rate.
+    /// `None` while no maintenance is due.
     maintained_revision: Option<Revision>,
     /// Whether the operator has configured an auto-compaction retention. If so, the core skips its
     /// default compaction of old v3 versions.

@@ -13,9 +13,9 @@ const WINDOW_APPENDS: usize = 512;
 /// Maximum bytes of unacknowledged appends to a follower. The raft crate limits only their number.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// The minimum number of entries in a large batch. After a large batch, a heavily loaded leader
-/// waits briefly for the next batch to reach the same size, because the same clients are likely to
-/// write again.
+/// The number of entries from which a batch counts as large. After a large batch, the same clients
+/// are likely to write again. A heavily loaded leader therefore waits briefly for the next batch to
+/// grow as large as the last one.
 const LINGER_ENTRIES: usize = 8;
 
 /// Time for which the next batch may wait for more entries, as a multiple of the commit latency.
@@ -29,8 +29,11 @@ const LINGER_MAX: Duration = Duration::from_millis(15);
 /// The batches of log entries that this leader has recently proposed.
 #[derive(Default)]
 pub(super) struct Pipeline {
-    /// The most recent batches, oldest first. Old batches are dropped to stay within
-    /// `WINDOW_APPENDS` and `WINDOW_BYTES`, but the newest batch is always kept.
+    /// The most recent batches, oldest first. `window` uses them to tell whether a follower is
+    /// keeping up.
+    ///
+    /// Old batches are dropped to stay within `WINDOW_APPENDS` and `WINDOW_BYTES`, but the newest
+    /// batch is always kept.
     batches: VecDeque<Batch>,
     bytes: usize,
     committed: u64,

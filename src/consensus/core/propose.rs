@@ -17,7 +17,8 @@ use crate::store::mvcc::{self, Operation};
 use crate::store::{ClusterTime, Command, CommandId, WallTime, codec};
 
 /// The maximum error in the stored offset between the cluster clock and wall time. The leader
-/// corrects larger errors. The limit exceeds the usual clock skew between hosts.
+/// corrects a larger error from its own wall clock. The limit exceeds the usual clock skew between
+/// hosts.
 const WALL_CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
 
 impl Core {
@@ -181,9 +182,11 @@ impl Core {
             return;
         }
 
-        // Find the next TTL deadline that needs an `Expire`. If this function's previous proposal
-        // is still in flight, skip the deadlines up to its timestamp. Do not wait for that proposal
-        // to be applied, because a stalled disk on the leader would then delay later expiries.
+        // Find the next TTL deadline that needs an `Expire`. If an earlier clock entry is still in
+        // flight, consider only the deadlines after its timestamp (`clock_proposed`).
+        //
+        // Do not wait for that entry to be applied, because a stalled disk on the leader would then
+        // delay later expiries.
         let proposed = self.clock_proposed;
         let (has_deadlines, next, written, zero) = self.applier.with_store(|store| {
             let first = store.next_deadline();
@@ -240,8 +243,9 @@ impl Core {
         }
     }
 
-    /// Computes the wall time at which the cluster clock read zero. Returns `None` if the stored
-    /// time, `stored`, is already accurate to within [`WALL_CLOCK_ERROR_MAX`].
+    /// Computes the offset that converts cluster time to wall time: the wall time at which the
+    /// cluster clock read zero. Returns `None` if the wall time is unknown, or if the existing
+    /// offset `stored` is accurate to within [`WALL_CLOCK_ERROR_MAX`].
     fn wall_clock_zero(
         &self,
         reading: ClusterTime,

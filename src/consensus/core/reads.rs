@@ -39,8 +39,10 @@ impl Core {
         can_query.then_some(due)
     }
 
-    /// Refuses the reads that have timed out. If entries are being replicated, also requests a
-    /// read-index query to measure the round-trip time.
+    /// Refuses the reads that have timed out.
+    ///
+    /// If entries were proposed recently, also requests a read-index query just to measure the
+    /// round-trip time. The leader uses that time to decide how long to delay writes for batching.
     pub(super) fn tick_reads(&mut self, now: Duration) {
         let reason = match (self.leader(), self.raft_status.disk) {
             (None, _) => Refused::NoLeader,
@@ -61,12 +63,12 @@ impl Core {
         }
     }
 
-    /// Handles a follower's read-index query. Responds at once if this leader and the follower form
-    /// a majority, and the leader knows the commit index. In other cases, the response waits for
-    /// the leader's next read-index query.
+    /// Handles a follower's read-index query on the leader.
     ///
-    /// The immediate response is safe, because the query proves that the follower has not voted in
-    /// a later term. No newer leader can exist without a vote from one of the two.
+    /// The response normally waits until the leader has confirmed its leadership with a query of
+    /// its own. It is sent at once if the leader knows the commit index, and forms a majority with
+    /// this follower alone. That is safe because a newer leader would need a vote from one of the
+    /// two, and the query shows that the follower is still in this term.
     pub(super) fn take_query(&mut self, from: MemberId, message: &mut RaftMessage) {
         // Drop a query meant for another leader or term. The sender retries once it knows the new leader.
         if !self.leads() || message.term != self.term() {
@@ -82,8 +84,11 @@ impl Core {
         }
     }
 
-    /// Handles the response to a read-index query. It unblocks whatever waited for the query: this
-    /// member's reads and delayed writes, and the queries of followers.
+    /// Handles the response to a read-index query, and unblocks whatever waited for it:
+    ///
+    /// - This member's reads.
+    /// - The writes that `hold_writes` delayed until enough voters were known to be reachable.
+    /// - The read-index queries that followers have sent to this member.
     pub(super) fn confirm_query(&mut self, state: &ReadState, now: Duration) {
         let requesters = self
             .reads

@@ -51,11 +51,11 @@ impl Core {
         Some(work)
     }
 
-    /// Sends the responses and watch events of the entries just applied.
+    /// Sends the responses and watch events of the entries just applied. If this is not called, the
+    /// next [`Core::work`] sends them.
     ///
-    /// Call this after dispatching Raft messages and WAL writes, because it wakes client threads
-    /// that would compete with them for the CPU. Anything left undelivered is sent by the next
-    /// [`Core::work`].
+    /// Dispatch Raft messages and WAL writes first, because this call wakes client threads that
+    /// would compete for the CPU.
     pub fn deliver(&mut self) {
         self.applier.deliver();
     }

@@ -75,8 +75,8 @@ pub(crate) struct SnapshotSchedule {
     started: Duration,
     /// The number of consecutive failed snapshots.
     failures: u32,
-    /// Whether the most recent snapshot was started on request (for a follower, or to free disk
-    /// space), rather than on schedule.
+    /// Whether the most recent snapshot was started because of `wanted` or `is_damaged`, rather
+    /// than on schedule. If such snapshots keep failing, a leader transfers leadership.
     is_needed: bool,
     /// Whether to take a snapshot even if the last one is recent. Set when a follower needs a
     /// snapshot, or to free disk space.
@@ -159,8 +159,9 @@ impl SnapshotSchedule {
         self.is_damaged = true;
     }
 
-    /// Requests a snapshot to free space on a full disk, with backoff. The snapshot omits deleted keys, and lets the log be
-    /// truncated.
+    /// Requests a snapshot to free space on a full disk. A snapshot omits deleted keys, and lets
+    /// the log be truncated. Requests are rate-limited, and the delay grows while the applied
+    /// `index` stays the same.
     pub(crate) fn request_for_space(&mut self, index: u64, now: Duration) {
         let repeated = self.for_space.filter(|last| last.index == index);
         let earlier = repeated.map_or(0, |last| last.count);
@@ -300,8 +301,8 @@ impl SnapshotSchedule {
         self.unrecorded_snapshot.is_some()
     }
 
-    /// Returns and clears the metadata of a snapshot that is on disk but not yet recorded in the
-    /// WAL. Also notifies the clients that wait for that snapshot.
+    /// Takes the metadata of a newly written snapshot, which the caller must record in the WAL.
+    /// Also notifies the clients that wait for that snapshot.
     pub(crate) fn take_note(&mut self) -> Option<SnapshotMeta> {
         let meta = self.unrecorded_snapshot.take()?;
         self.respond(meta.index, true);

@@ -65,8 +65,9 @@ pub(super) struct Driver<O> {
     /// The interval between calls of `Core::tick`.
     pub(super) tick: Duration,
     pub(super) origin: Instant,
-    /// The sequence number and enqueue time of each unsynced WAL write. The list cannot grow
-    /// without bound, for the reasons given at [`WalQueue`].
+    /// The sequence number and enqueue time of each unsynced WAL write, oldest first. Health checks
+    /// and metrics use the age of the oldest write. The limits described at [`WalQueue`] also bound
+    /// this list.
     pub(super) unsynced: VecDeque<(u64, Duration)>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) slow_applies: LineLimit,

@@ -27,8 +27,8 @@ use crate::wal::{Disk, Wal};
 /// transfer must fit in the systemd unit's `TimeoutStopSec`.
 const CLOSE_WAIT_MAX: Duration = Duration::from_secs(3);
 
-/// A driver that is not running yet. Its input queue already exists, so that the transport and the HTTP endpoints can be
-/// connected to it.
+/// A Raft event loop (driver) that is not running yet. Its input queue already exists, so that the
+/// peer transport and the HTTP endpoints can be set up before the driver starts.
 pub struct Start {
     inputs: InputSender,
     received: UnboundedReceiver<DriverInput>,

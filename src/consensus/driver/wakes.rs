@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// The rate at which watchers are woken, per millisecond. Each event-loop iteration multiplies this
-/// rate by the duration of the previous iteration. A fixed number per iteration would starve
-/// watchers when heavy request traffic makes the iterations long.
+/// The number of watchers to wake in one event-loop iteration, per millisecond that the previous
+/// iteration took. A fixed number per iteration would starve watchers when heavy request traffic
+/// makes the iterations long.
 ///
-/// The rate applies separately to streams and to long polls.
+/// Streams and long polls are counted separately.
 const SLICE: usize = 16;
 
 /// Maximum number of watchers to wake per event-loop iteration. Long polls and streams are counted

@@ -34,8 +34,9 @@ const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 /// The idle time after which the WAL thread writes a witness: a marker that proves that the
 /// preceding records were written completely.
 ///
-/// With the default heartbeat interval, the commit index is written before this delay ends. That
-/// write already includes a witness, so no extra sync is needed.
+/// An idle member also writes its commit index to the WAL, and that write includes a witness. With
+/// the default heartbeat interval, it happens within this delay, so the witness needs no extra
+/// sync.
 const WITNESS_DELAY: Duration = Duration::from_millis(300);
 
 /// The receiver for the result of the WAL thread's final write, after the driver has ended.

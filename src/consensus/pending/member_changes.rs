@@ -17,11 +17,12 @@ use crate::wal::Configuration;
 /// Maximum number of queued membership changes. Further changes are refused with [`Refusal::Busy`].
 const CHANGES_MAX: usize = 64;
 
-/// The time after which the replacement of a damaged member is assumed to be abandoned. A
-/// replacement normally takes only seconds.
+/// The maximum time for which the replacement of one damaged member blocks the replacement of
+/// another.
 ///
-/// A damaged member asks the leader for permission before it stops to be replaced. To protect the
-/// quorum, the leader allows only one replacement at a time.
+/// To protect the quorum, the leader lets only one damaged member at a time stop to be replaced. A
+/// replacement normally takes only seconds, so after this time the leader assumes that it was
+/// abandoned.
 const STOPPING_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) type ChangeResponder = oneshot::Sender<Result<(), Refusal>>;
@@ -357,8 +358,8 @@ pub(crate) fn removes(entry: &Entry, member: u64) -> bool {
     decode(entry.context.clone()).is_some_and(|(steps, _)| steps.contains(&Step::Remove(member)))
 }
 
-/// Applies a membership log entry to `configuration`, without a Raft node. Returns `None` if the
-/// entry is malformed or would leave no voter.
+/// Applies a membership log entry to `configuration`, as Raft would. Used to replay the log of a
+/// stopped member. Returns `None` if the entry is malformed or would leave no voter.
 pub(crate) fn follow_membership(configuration: &mut Configuration, entry: Bytes) -> Option<()> {
     let Configuration {
         voters, learners, ..

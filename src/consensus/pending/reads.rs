@@ -91,8 +91,11 @@ impl PendingReads {
         });
     }
 
-    /// Attaches a follower's read-index query to the leader's next query. The leader also calls
-    /// this with its own id, when writes must wait for a quorum check (see `Core::hold_writes`).
+    /// Queues a follower's read-index query on the leader. The leader's own next query then answers
+    /// all queued queries with one quorum check.
+    ///
+    /// `Core::hold_writes` passes the leader's own id as `follower`, to get a quorum check for the
+    /// writes that it delays.
     pub(crate) fn add_query(&mut self, follower: MemberId, context: Bytes) {
         self.waiting_followers.insert(follower, context);
     }

@@ -1,7 +1,8 @@
-//! Estimates the network round-trip time, to distinguish network delay from load.
+//! Estimates the network round-trip time, to decide how long reads and writes should wait to be
+//! batched.
 //!
-//! Under disk or CPU load, waiting for larger batches saves work. On a slow network, it only adds
-//! latency.
+//! If latency is high because of disk or CPU load, waiting for larger batches saves work. If it is
+//! high because of a slow network, waiting only adds delay.
 //!
 //! The estimate is the time of the fastest recent read-index query, because these queries reach a
 //! quorum without touching a disk.
@@ -12,8 +13,8 @@ use std::time::Duration;
 /// the previous window.
 const WINDOW: Duration = Duration::from_millis(500);
 
-/// The saturation threshold. If the latency exceeds this many network round trips, disks or CPUs
-/// are considered the bottleneck.
+/// The latency of a commit or a read, in network round trips, above which disks or CPUs are
+/// considered the bottleneck.
 const SATURATED_ROUND_TRIPS: u32 = 4;
 
 /// Maximum time for which new log entries or reads wait to be batched while the previous batch is
@@ -46,8 +47,8 @@ impl RoundTrip {
             .is_some_and(|least| latency > least * SATURATED_ROUND_TRIPS)
     }
 
-    /// Returns how long to delay a batch while the previous batch is unacknowledged. `latency` is
-    /// the most recent response time.
+    /// Returns how long new log entries or reads may wait to form a larger batch while the previous
+    /// batch is in flight. `latency` is the most recent response time.
     pub(crate) fn hold(&self, latency: Duration) -> Duration {
         if self.is_saturated(latency) {
             return HOLD_MAX;

@@ -1,9 +1,9 @@
 //! Delivers v2 events to the open watches of this member. The store's [`WatcherIndex`] finds the
 //! watchers of each event.
 //!
-//! If many long polls are ready at once, they are served in batches, and the driver handles other
-//! inputs in between. The delay is safe, because a long poll is unregistered at its first event and
-//! so cannot receive a later one.
+//! If an event matches many long polls, they are served in batches, so that the Raft driver can
+//! handle other inputs in between. A later event cannot overtake the delayed one, because a long
+//! poll is unregistered at its first match.
 
 use std::sync::Arc;
 

@@ -86,8 +86,9 @@ impl PendingWrites {
             .collect()
     }
 
-    /// Returns the writes that have not been sent in `term`, so that they can be retried. On a
-    /// follower, also returns the writes that have had no response for `retry_after`.
+    /// Returns the pending writes that must be sent again, and marks them as sent. A write is due
+    /// if it has not been sent in `term`. On a follower, it is also due if it has had no response
+    /// for `retry_after`.
     pub(crate) fn take_retries(&mut self, term: u64, leads: bool, now: Duration) -> Vec<Forwarded> {
         let member = self.member;
         let is_due = |write: &PendingWrite| match write.sent {

@@ -80,9 +80,9 @@ impl LoadedKeys<'_> {
         session: &Session,
         report: &mut ChangeReport,
     ) -> Result<(PlannedChange, ChangedHooks), Exit> {
-        // Request the diff before fetching the hook groups. The diff request is retried during a
-        // leader election, and it gives the clearest error message if the cluster refuses the
-        // change.
+        // Make `compare` the first request, although it may have to be repeated once
+        // `hook_prefixes` is known. It retries during a leader election, and gives the clearest
+        // error message if the cluster refuses the change.
         let mut plan = self
             .compare(session)
             .await

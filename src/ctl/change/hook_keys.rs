@@ -50,7 +50,8 @@ impl HookGroups {
             .collect()
     }
 
-    /// Validates each changed hook and adds its hosts to `report`. Returns the hooks, so that their templates can be checked.
+    /// Validates each changed hook, and lists in `report` the hosts that will run it. Returns the
+    /// hooks, so that their templates can be checked.
     ///
     /// # Errors
     ///
@@ -79,9 +80,9 @@ impl HookGroups {
                 continue;
             };
 
-            // Hosts report which prefixes they load hooks from, so anyone could block writes to a
-            // prefix with a false report. Therefore reject the invalid hook only if an affected
-            // host is authenticated and may read the prefix. In other cases, just warn.
+            // Fail on the invalid hook only if an affected host is authenticated and may read the
+            // hook's prefix (`is_trusted`). In other cases, just warn. Anyone could falsely report
+            // loading hooks from a prefix, to get writes to it rejected as invalid hooks.
             let error = to_line(&format!("{}: {error}", change.key));
             let affects_trusted_host = change
                 .hosts
@@ -143,8 +144,9 @@ impl HookGroups {
         })
     }
 
-    /// Checks whether the change gives any host two hooks with the same name. That is an error for
-    /// a trusted (authenticated) host, and a warning for any other host.
+    /// Checks whether the change gives any host two hooks with the same name. Fails if that host is
+    /// trusted (authenticated). For any other host, only warns, so that an untrusted report cannot
+    /// block the change.
     fn check_name(&self, change: &HookChange<'_>, wanted: &WantedKeys) -> Result<(), String> {
         if change.diff.after.is_none() {
             return Ok(());

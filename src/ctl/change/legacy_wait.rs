@@ -66,9 +66,9 @@ async fn undo_halted(
 ) -> Result<(), String> {
     let request = UndoRequest {
         id,
-        // The cluster normally refuses an undo that removes all keys of a prefix. Overriding that
-        // check is safe here, because the hosts that never applied the change are still running
-        // without those keys.
+        // Force the undo, because the cluster normally refuses one that removes all keys of a
+        // prefix. That is safe here: the undone change added those keys, and the hosts that never
+        // applied it are still running without them.
         force: true,
         message: "the rollout halted".to_owned(),
     };

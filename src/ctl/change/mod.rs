@@ -41,8 +41,9 @@ struct ChangeFlags {
 }
 
 impl ChangeFlags {
-    /// Returns the session options and the time limit for `--wait`. With `--wait`, the command's `--timeout` limits
-    /// the whole wait instead of each response.
+    /// Returns the session options and the time limit for `--wait`. `--timeout` normally limits
+    /// each response. With `--wait`, it limits the whole wait instead, and so is removed from the
+    /// session options.
     fn split_timeout(&self, global: &GlobalOptions) -> (GlobalOptions, Option<Duration>) {
         let mut global = global.clone();
         let limit = if self.wait && self.timeout.is_some() {

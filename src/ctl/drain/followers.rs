@@ -23,11 +23,11 @@ pub(super) struct UnconfirmedWithdrawal {
 }
 
 impl UnconfirmedWithdrawal {
-    /// Checks whether the hooks that watch a service's key, such as a load balancer's, have applied
-    /// the key's removal. Returns `None` if there is nothing to wait for.
+    /// Checks whether a drain must still wait for hooks, such as a load balancer's, to apply the
+    /// removal of the key of `service`. Returns `None` if not.
     ///
-    /// `index` is a store index at which the key was absent, or `None` if another host announces
-    /// the same key.
+    /// `index` is the store index that those hooks must reach: one at which the key was already
+    /// gone. It is `None` if the key remains because another host announces it too.
     pub(super) async fn find(
         client: &Client,
         view: &View,
@@ -67,8 +67,9 @@ impl UnconfirmedWithdrawal {
         }))
     }
 
-    /// Returns whether further waiting is useless. That is the case when all hooks that still have
-    /// to apply the removal of the service's key are failing.
+    /// Returns whether further waiting is useless, because every hook that has yet to apply the
+    /// key's removal is failing. Checking `follower` is enough: it names a failing hook only if
+    /// there is no other hook to wait for.
     pub(super) fn is_stuck(&self) -> bool {
         self.follower
             .as_ref()

@@ -20,7 +20,8 @@ use crate::fleet::rollout::advice::format_host_command;
 use crate::fleet::rollout::{Cause, ListedBlocker, Verdict};
 use crate::host::stderr::{self, escape_controls};
 
-/// The maximum time to wait for a drained host to remove its keys. It is long enough for keys with the default TTL to expire.
+/// The maximum time to wait for a drained host's service keys to disappear. Even if the host does
+/// not remove them, keys with the default TTL expire within this time.
 const PATIENCE: Duration = Duration::from_secs(35);
 
 /// The delay before repeating a drain request that the cluster has not granted yet.
@@ -131,8 +132,9 @@ impl OperatorDrain<'_> {
         }
     }
 
-    /// Returns `message`, with `warnings` added if the output is JSON. For other output formats,
-    /// prints the warnings at once instead.
+    /// Reports `warnings`, and returns the command's final `message`. The warnings normally go to
+    /// stderr. With JSON output, they are appended to `message` instead, because stderr must
+    /// contain only JSON.
     fn add_warnings(
         &self,
         mut message: String,
@@ -180,9 +182,9 @@ impl OperatorDrain<'_> {
                     }
                     cause
                 }
-                // Keep retrying during a cluster outage if the drain has already had to wait. The
-                // drain may be waiting for a member to reboot, and that reboot can cause the
-                // outage.
+                // Keep retrying during a cluster outage if the cluster has already told this drain
+                // to wait, in which case `shown` holds the reason. The drain may be waiting for a
+                // member's reboot, and that reboot can itself cause the outage.
                 Err(error) if error.fault() == Fault::Unavailable && !shown.is_empty() => {
                     String::from("the cluster is not available")
                 }
@@ -227,8 +229,8 @@ fn describe_harm(blocker: &ListedBlocker) -> String {
 }
 
 /// Extends the success message `done` with the keys and locks that the drained host still holds.
-/// Returns the text as an error if the host still announces a service and is still sending status
-/// reports.
+/// Returns the message as an error if the host still announces a service and is still sending
+/// status reports.
 fn describe_remainder(done: String, remainder: &DrainRemainder) -> Result<String, Exit> {
     if remainder.keys.is_empty() && remainder.others.is_empty() {
         return Ok(done);

@@ -28,8 +28,9 @@ pub(crate) fn command() -> Command {
     Accept::command()
 }
 
-/// Lets hooks that were paused by a replacement of the cluster follow the new cluster, and prints
-/// their names. `directory` holds the hooks' state files.
+/// Runs `etcdctl hook accept`, and prints the names of the hooks that it resumes. Those hooks had
+/// paused because the cluster was replaced by one that lacks their keys. `directory` holds the
+/// hooks' state files.
 pub(crate) fn run(
     global: &GlobalOptions,
     matches: &ArgMatches,

@@ -366,9 +366,9 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
         uses_v2,
         ConnectRetry::UntilReached,
         async |client, shutdown| {
-            // Hook definitions may only be read from a server whose identity is verified. If no
-            // endpoint allows that, fall back to `client`, which refuses to read definitions and
-            // reports why.
+            // Read hook definitions only through endpoints that prove the server's identity, so
+            // that nobody can serve forged hooks. If there is no such endpoint, pass the ordinary
+            // `client`. Reading definitions is then refused with an explanation.
             let verified = key_hooks::to_verified_client(global, &client)
                 .unwrap_or_else(|| Arc::clone(&client));
             let ended = run_hooks(set, loaded, client, verified, shutdown, print_line).await;

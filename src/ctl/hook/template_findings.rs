@@ -70,9 +70,9 @@ pub(crate) async fn check_template_keys(
         for used in uses.iter().filter(|used| used.api == wanted.api) {
             warn_of_removal(used, changes);
 
-            // If no host has reported a hook that uses this template, guess which keys the hook
-            // reads. Reports are missing if the hosts run a release older than 0.4.0, or have been
-            // down since the members started.
+            // Checking a template requires knowing which keys its hook reads. Guess those keys if
+            // no host has reported them. That happens if the hosts run a release older than 0.4.0,
+            // or have been down since the members started.
             let mut templates = hooks.iter().flat_map(|hook| &hook.inputs.templates);
             if !templates.any(|template| template.key == used.key)
                 && let Some(hook) = guess_hook(used, wanted)
@@ -188,8 +188,8 @@ fn guess_hook(used: &TemplateUse, wanted: &WantedKeys) -> Option<RenderingHook> 
         .iter()
         .find(|prefix| is_within(&used.key, prefix))?;
 
-    // Listing a prefix omits hidden keys (those with a segment that starts with `_`). So if the
-    // template's key is hidden, assume that the hook watches that key instead of the prefix.
+    // If the template's key is hidden (has a segment that starts with `_`), assume that the hook
+    // watches that key directly. A hook that watched only the prefix could not see the key.
     let is_hidden = used.key[prefix.len()..].contains("/_");
     let key = if is_hidden { &used.key } else { prefix };
 

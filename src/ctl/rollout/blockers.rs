@@ -128,9 +128,10 @@ impl Waiters<'_> {
             return blocker.advice();
         }
 
-        // Below cluster version 6, the cluster sends no advice, so suggest `rollout release`. Do so
-        // only if the blocking host has stopped reporting, is broken or is drained. Releasing a
-        // host in the middle of its turn would take two hosts out of service at once.
+        // The cluster has sent no `blocker` with advice, as is the case below cluster version 6.
+        // Suggest `rollout release`, which continues without the blocking host, but only if that
+        // host has stopped reporting, is broken or is drained. Releasing a host in the middle of
+        // its turn would take two hosts out of service at once.
         let awaited = self.obstacle.host()?;
         if !silent.has(awaited) && !self.may_need_operator() {
             return None;

@@ -17,15 +17,15 @@ use crate::fleet::rollout::{HookResult, HookStage, Overview, Phase};
 /// The limit does not apply while a reachable host is applying a change.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
 
-/// The time for which `etcdctl` waits without progress for a host that holds a turn but sends no
-/// status report. Applies only without `--timeout`.
+/// The time without progress after which `etcdctl` stops assuming that a hook is alive, if the hook
+/// holds a turn but has no status report. Applies only without `--timeout`.
 ///
-/// It exceeds the sum of a turn's default timeouts, because without a report a slow hook looks the
-/// same as a dead hook.
+/// The limit exceeds the sum of a turn's default timeouts, so that a slow hook is not mistaken for
+/// a dead hook.
 const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// How long before its expiry the deadline is extended, if a turn is still running. The margin lets
-/// the wait survive a short cluster outage.
+/// The remaining time below which the wait's deadline is extended, if a turn is still running.
+/// Extending this early keeps a short cluster outage from ending the wait.
 const EXTENSION: Duration = Duration::from_secs(60);
 
 /// The maximum time for one poll request, after which it is retried at another member.
@@ -123,12 +123,12 @@ impl WaitDeadline {
     }
 }
 
-/// Returns whether the wait's deadline should be extended for a step that has its own timeout.
-/// There are two such steps:
+/// Returns whether a hook is in a step that has its own timeout, so that `etcdctl` should keep
+/// waiting. There are two such steps:
 ///
 /// - A hook outside any rollout is applying a change or rolling back.
-/// - The coordinator is waiting for a service to become healthy. This counts only until `idle`, the
-///   time since the last progress, reaches `UNOBSERVED_TURN_LIMIT`.
+/// - The leader is waiting for a hook's service to become healthy. This counts only until `idle`,
+///   the time since the last progress, reaches `UNOBSERVED_TURN_LIMIT`.
 fn has_running_step(overview: &Overview, hooks: &[HookResult], idle: Duration) -> bool {
     let is_running = list_unregistered(overview, hooks)
         .iter()

@@ -131,12 +131,11 @@ fn find_fault<'a>(rollout: &ListedRollout, host: &'a ListedHost) -> Option<HostF
     })
 }
 
-/// Returns whether a turn, a reboot or a failed change explains why a host's service instance is
-/// missing.
+/// Returns whether a turn, a reboot or a failed change explains why a service instance of the host
+/// `name` is missing.
 ///
-/// If nothing explains it, the instance may have been retired, and the caller suggests `rollout
-/// release`. In the other cases that advice is unsafe, because other hosts would stop waiting for
-/// this host.
+/// If so, the caller must not suggest `rollout release`, which would make other hosts stop waiting
+/// for this host. If not, the instance may have been retired, and the caller suggests that command.
 fn is_changing_or_faulty(overview: &Overview, name: &str) -> bool {
     let is_out = overview.out.iter().any(|out| out.host == name);
     let has_unfinished_change = overview

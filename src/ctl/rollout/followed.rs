@@ -253,8 +253,8 @@ impl FollowedChange {
             halt.host == hook.host && Some(&halt.reason) == hook.reason.as_ref()
         };
 
-        // While the change is still in effect, look only at the active halt. A halt that has
-        // already ended belongs to an earlier change.
+        // Consider `ended_halt` only if this change has been undone or superseded. Until then, a
+        // halt that has already ended belongs to an earlier change.
         if self.is_in_effect() {
             rollout.halt.iter().find(is_of_hook)
         } else {
@@ -332,9 +332,9 @@ impl FollowedChange {
             is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
         };
 
-        // If this change may have caused the failures, or was superseded, show only failures that
-        // came after it. In any other case, show older failures too, because the hook may have been
-        // failing before the change.
+        // Choose the oldest index for which to show a failure's details. Normally there is no
+        // limit, because a hook may have been failing before this change. If the change is
+        // suspected of causing the failures, or was superseded, start at the change's own index.
         let mut min_index = 0;
         if self.is_suspect() || self.is_superseded() {
             min_index = read_change(session, self.id)

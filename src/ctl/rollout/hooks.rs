@@ -145,9 +145,9 @@ pub(super) fn summarize_hook(hook: &HookResult) -> String {
     to_line(&line)
 }
 
-/// Returns lines that explain a hook's problem to the user. For a failure at store index
-/// `min_index` or later, they show the failed step and its output. In other cases, they suggest
-/// diagnostic commands.
+/// Returns lines that explain a hook's problem to the user. If the hook has failed, the lines show
+/// the failed step and its output. Failures from before store index `min_index` are ignored. If
+/// there is no failure to show, the lines suggest diagnostic commands.
 pub(super) async fn detail_hook(
     session: &Session,
     hook: &HookResult,

@@ -126,8 +126,10 @@ pub(super) fn list_steps<'a>(
     steps
 }
 
-/// Returns a host's status line. Shows just "waiting" for an idle host that has not yet confirmed
-/// rereading its keys, because the host's recorded state may belong to an earlier change.
+/// Returns a host's status line.
+///
+/// This command asks hosts to reread their keys. Until an idle host confirms that it has done so,
+/// the line just says "waiting", because the host's recorded state may belong to an earlier change.
 fn find_step<'a>(
     targets: &WaitTargets,
     rollout: &'a ListedRollout,

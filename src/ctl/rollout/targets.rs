@@ -59,12 +59,12 @@ struct RolloutProbe {
     hosts: BTreeMap<String, HostConfirmation>,
 }
 
-/// A host's response to `etcdctl`'s request to reread its keys. It identifies the version of the
-/// keys that `etcdctl` must wait for. It is kept across polls, because by the next poll the host
-/// may be applying a later change.
+/// A host's confirmation that it has reread its keys, as `etcdctl` requested. `etcdctl` waits until
+/// the host has applied the keys at `index`. The confirmation is kept across polls, because by the
+/// next poll the host may be applying a later change.
 ///
-/// - `index` is the index of the keys that the host had read.
-/// - `applied_index` is the index that the host had applied when it responded.
+/// - `index` is the store index of the keys that the host had read.
+/// - `applied_index` is the store index that the host had applied when it confirmed.
 /// - `has_applied` becomes true once the host has applied the keys at `index`.
 struct HostConfirmation {
     index: u64,
@@ -105,12 +105,14 @@ impl WaitTargets {
         Ok(())
     }
 
-    /// Looks up the index of the last change to each host's keys, so that the command can wait for
-    /// the host to reach that index. Call this after [`WaitTargets::read`].
+    /// Looks up in the change history the index of the last change to each host's keys. The command
+    /// then waits for the host to reach that index. Call this after [`WaitTargets::read`].
     ///
-    /// Normally, a host confirms on request that it is up to date, or the digest of its keys shows
-    /// it. The index is looked up only if the host's release is too old to confirm, and the user
-    /// may not see the digest. The lookup requires that the change history tracks the keys.
+    /// This is a fallback, which works only for keys that the history tracks. It is used if both
+    /// usual ways to tell that a host is up to date are unavailable:
+    ///
+    /// - The host cannot confirm it on request, because its release is too old (`lacks_rule`).
+    /// - The digest of the host's keys cannot be compared, because it is hidden from the user.
     pub(super) async fn read_changes(&mut self, session: &Session, overview: &Overview) {
         for rollout in &overview.rollouts {
             for host in &rollout.hosts {
@@ -124,8 +126,8 @@ impl WaitTargets {
                         Vec::from_iter(entry.key().iter().map(|subject| subject.key.clone()));
                     let change = find_change(session, rollout.group.api, &keys, *index).await;
 
-                    // Do not use a history entry that omits some keys or values. It shows that the
-                    // history is incomplete, so a later change to these keys may have been missed.
+                    // Ignore `change` if its history entry omits some keys or values. The history
+                    // is then incomplete, so `change` might not be the latest change to these keys.
                     entry.insert(
                         change
                             .filter(|change| !change.is_partial)
@@ -155,10 +157,10 @@ impl WaitTargets {
                 hosts: BTreeMap::new(),
             });
 
-            // Requests for hosts to confirm that they are up to date are numbered, and
-            // `rollout.probe` is the latest that the cluster knows. If our earlier request has a
-            // higher number, a restore from backup has lost it. Forget that request, so that the
-            // next poll sends a new one.
+            // A probe is a numbered request for hosts to confirm that they are up to date. If this
+            // command's earlier probe (`old`) has a higher number than the cluster's latest
+            // (`rollout.probe`), it was lost in a restore from backup. Forget it, so that the next
+            // poll sends a new probe.
             let old = known.remove(&rollout.group);
             let Some(mut probe) = new.or(old.filter(|old| old.number <= rollout.probe)) else {
                 continue;
@@ -229,7 +231,8 @@ impl WaitTargets {
     }
 
     /// Lists the pending and failed hooks that are not registered in any rollout. A hook whose host
-    /// has stopped reporting counts as pending for as long as the command waits for that host.
+    /// has stopped reporting counts as pending, unless `etcdctl` has given up waiting for it
+    /// (`left_out`).
     pub(super) fn list_unfinished_hooks(&self, overview: &Overview) -> Vec<&HookResult> {
         let mut hooks = list_unregistered(overview, &self.hooks);
         hooks.retain(|hook| {
@@ -272,8 +275,8 @@ impl WaitTargets {
             return is_final && is_settled(host) && self.has_applied(rollout, host);
         }
 
-        // Return false for a host that is queued for another attempt. This needs its own check,
-        // because the host stays marked as skipped (`set_aside`) while it is queued.
+        // A host that is queued for another attempt is not left behind. Check this separately,
+        // because `set_aside`, which marks the host as skipped, stays set while the host is queued.
         let is_queued = host.waits_for.is_some() && !awaits_retry(host);
         let has_failed_earlier = self
             .find_state(rollout, host)
@@ -372,9 +375,9 @@ impl WaitTargets {
             return Ok(None);
         };
 
-        // Read the keys again to confirm that they have changed. The host's digest does not prove a
-        // change, because the host may watch a different set of keys, or the digest may be hidden
-        // from this user.
+        // `host` reports a different digest of the keys than this command expects, which suggests
+        // that the keys have changed. Reread them to confirm. The digest also differs if the host
+        // watches other keys, or if it is hidden from this user.
         let (_, current_digest) = read_keys(client, &self.list_subjects(rollout, host)).await?;
         let has_changed = self
             .find_state(rollout, host)
@@ -431,11 +434,12 @@ impl WaitTargets {
         if host.lacks_rule { *index } else { None }
     }
 
-    /// Lists the keys that a host's hook watches.
+    /// Lists the watched keys that this command must wait for `host` to apply. Normally, these are
+    /// all the keys that the host's hook watches.
     ///
-    /// If the user may not read all of those keys, the cluster leaves the hosts' `state` digests
-    /// empty. In that case, lists only the part at or below `self.prefixes`, the prefixes that the
-    /// user has asked to wait for.
+    /// If the user lacks permission to read some of them, lists only those at or below
+    /// `self.prefixes`, the prefixes that the user has named. An empty `state` digest on any host
+    /// indicates this case.
     fn list_subjects(&self, rollout: &ListedRollout, host: &ListedHost) -> Vec<Subject> {
         let group = &rollout.group;
         let others = rollout
@@ -491,8 +495,8 @@ fn is_within(key: &str, prefix: &str) -> bool {
 }
 
 async fn read_keys(client: &Arc<Client>, subjects: &[Subject]) -> Result<(u64, String), Exit> {
-    // The command waits for hosts to reach the returned index. If there are no keys to read, return
-    // 0, so that any index is high enough.
+    // `etcdctl` waits until hosts have applied the index that this function returns. If there are
+    // no keys to read, return 0, which every host has reached.
     if subjects.is_empty() {
         return Ok((0, String::new()));
     }

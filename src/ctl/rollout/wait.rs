@@ -28,10 +28,10 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// It applies even if `--timeout` is shorter.
 pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 
-/// The maximum time to wait for a failed host to reread its hook file and keys, before this command
-/// reports the rollout as halted.
+/// The maximum time by which `etcdctl` delays reporting a halt, to let the failed host reread its
+/// hook file and keys.
 ///
-/// The halt may be about to end if the hook file has just been corrected. The wait is limited,
+/// If the hook file has just been corrected, rereading it may end the halt. The delay is limited,
 /// because the host may be down.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
 
@@ -334,8 +334,8 @@ impl AwaitedRollouts {
         Ok(selected)
     }
 
-    /// Fetches the rollouts. Also asks the hosts of the rollouts in `probed` to reread their keys
-    /// and hook files, and to confirm that they have done so.
+    /// Fetches the rollouts. From cluster version 5 on, also asks the hosts of the rollouts in
+    /// `probed` to reread their keys and hook files, and to confirm that they are up to date.
     pub(super) async fn fetch(
         &self,
         session: &Session,

@@ -30,16 +30,18 @@ pub(crate) struct Instance {
     pub(crate) uptime: Duration,
 }
 
-/// The daemon processes that a member has seen, by host name and by each process's random id. Once
-/// [`HOSTS_MAX`] hosts are tracked, adding a host evicts another.
+/// The time at which this member last heard from each daemon process, by host name and by the
+/// process's random id. It is used to tell a restarted host from a cloned one. Once [`HOSTS_MAX`]
+/// hosts are tracked, adding a host evicts another.
 #[derive(Default)]
 pub(crate) struct Sightings(BTreeMap<String, BTreeMap<u64, Sighting>>);
 
 #[derive(Clone, Copy)]
 enum Sighting {
     Heard(Instant),
-    /// No member has heard from this daemon process. Holds the time at which this member first
-    /// looked for the process.
+    /// This member has never heard from the daemon process, or has forgotten it. Holds the time at
+    /// which `has_ended` was first called for the process. `has_ended` measures the process's
+    /// silence from that time.
     Missed(Instant),
 }
 

@@ -445,12 +445,11 @@ impl Report {
         self.items.bound();
     }
 
-    /// Fills the gaps in this report from the host's `earlier` report, while the daemon is
-    /// starting.
+    /// Copies missing hooks, services and other items from the host's `earlier` report, and marks
+    /// their state as unknown. Does so only while the host's daemon is starting.
     ///
-    /// A restarted daemon does not know a hook or service until it reports again, so a restart
-    /// would hide its faults. Each missing item is therefore copied from `earlier`, with its state
-    /// marked as unknown.
+    /// A restarted daemon learns of a hook or service only from that item's next status update.
+    /// Without the copy, a failing item would vanish from the report until then.
     fn inherit(&mut self, earlier: &Self) {
         if !self.is_starting || earlier.started > self.started {
             return;

@@ -11,8 +11,8 @@ use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, clean, format_time};
 /// files.
 const NOTICES_MAX: usize = 8;
 
-/// How long an external edit of a rendered file stays reported, in seconds. The limit applies only
-/// once the hook has restored the file.
+/// The age, in seconds, after which another program's edit of a rendered file is no longer
+/// reported. An edit that the hook has not reverted is reported at any age.
 const DRIFT_WARNS_FOR: i64 = 24 * 3600;
 
 /// The informational warnings of one hook. They never contain key values, and do not affect any command's exit status.
@@ -40,8 +40,8 @@ pub(crate) struct Drift {
 }
 
 impl Notices {
-    /// Returns a line for each warning and each externally changed file. Omits a file if the hook
-    /// has restored it and the change is older than `DRIFT_WARNS_FOR`.
+    /// Returns a line for each warning, and for each rendered file that another program has edited.
+    /// Omits an edit if it is older than `DRIFT_WARNS_FOR` and the hook has restored the file.
     pub(crate) fn describe(&self, now: Timestamp) -> Vec<String> {
         let drift = self.drift.iter().filter(|drift| drift.is_notable(now));
 

@@ -13,8 +13,9 @@ use super::{
 };
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The time that local processes need to send their statuses to a newly started daemon. It allows
-/// for `etcd-report.timer`, which takes up to 35 s.
+/// The time for which a newly started daemon marks its report as `is_starting`, because local
+/// processes may not have sent their statuses yet. It allows for `etcd-report.timer`, which can
+/// take 35 s to fire.
 const STARTING_FOR: Duration = Duration::from_secs(60);
 
 /// The version of the on-disk format of [`Summary`].
@@ -153,8 +154,9 @@ impl Reporter {
         report
     }
 
-    /// Loads the statuses that the daemon's previous run saved. During startup, they are reported
-    /// with the state "unknown". Does nothing if `json` has an unsupported format.
+    /// Loads the statuses that the daemon saved before it restarted. While the daemon is starting,
+    /// they stand in for statuses that have not arrived yet, and have the state "unknown". Does
+    /// nothing if `json` has an unsupported format.
     pub(crate) fn restore(&self, json: &[u8]) {
         if let Ok(Summary {
             format: FORMAT,
@@ -170,10 +172,11 @@ impl Reporter {
     }
 }
 
-/// Encodes the status items, so that [`Reporter::restore`] can load them after a restart.
+/// Encodes the statuses of this host's hooks and services, so that [`Reporter::restore`] can load
+/// them after a restart.
 ///
-/// Omits frequently changing details, because the caller writes each new result to disk. The result
-/// changes only when an item or a fault appears or disappears.
+/// Omits frequently changing details, because the caller rewrites a file whenever the result
+/// changes. The result changes only when an item or a fault appears or disappears.
 pub(crate) fn summarize(mut items: Items) -> Vec<u8> {
     items.locks.clear();
     items.omitted = 0;

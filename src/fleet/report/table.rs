@@ -264,9 +264,10 @@ impl Table {
         let contested = shared.contested.and_then(to_time);
 
         if let Some(local) = self.entries.get_mut(&shared.name) {
-            // Detect a cloned host, that is, two running daemons with the same name. Different
-            // start times could also mean a restart. Therefore also require an overlap: the daemon
-            // in `local` must have reported both before and after the daemon in `shared`.
+            // Detect a cloned host: this member's entry (`local`) and the other member's (`shared`)
+            // come from two daemons with the same name. Different start times could also mean a
+            // restart, so require that the daemon of `local` reported both before and after that of
+            // `shared`.
             let is_copy = shared
                 .started
                 .is_some_and(|other| Some(other) != local.started())
@@ -292,9 +293,9 @@ impl Table {
             return Some(shared.name);
         }
 
-        // Drop the report silently if the table is full, because it is only a copy from another
-        // member. A host is told of a full table only by the member to which it sends its report
-        // directly.
+        // If the table is full, ignore the error and drop the report. The report was relayed by
+        // another member, and only the member that receives a report directly returns that error to
+        // the host.
         let report = shared.digest.zip(shared.report);
         let _ = self.insert(shared.name, heard, contested, report, shared.is_proven);
         None

@@ -197,7 +197,7 @@ pub(crate) struct OwnRecords {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) taken_over: Vec<String>,
     /// The service keys that load balancers and other watching hooks must drop before the host
-    /// reboots. The keys are normalized by `to_service_keys`.
+    /// reboots. The keys have no `v3:` prefix or leading slash (see `to_service_keys`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) needs_followers: Vec<String>,
     /// Whether rollout turns and reboots share one queue. True from cluster version 5 on.
@@ -233,8 +233,8 @@ impl ListedHalt {
 }
 
 impl ListedHost {
-    /// Returns whether the host's hook has applied no keys from this cluster, and is keeping the
-    /// files that it rendered from a previous cluster.
+    /// Returns whether the host's hook is on hold, because the cluster was replaced by one that
+    /// lacks the hook's keys. The hook keeps its existing files in the meantime.
     pub(crate) fn is_held(&self) -> bool {
         self.state == View::NONE
     }

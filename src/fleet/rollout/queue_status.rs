@@ -22,11 +22,12 @@ pub(crate) struct HookFacts {
     pub(crate) source_keys: Vec<String>,
     /// The digest of the hook's settings and template files.
     pub(crate) file: String,
-    /// The keys of the services that the host announces. The member that receives this request
-    /// moves the list to [`StepOrigin::services`].
+    /// The keys of the services that the host announces. Only the member that receives the host's
+    /// request sees this list. It moves the keys to [`StepOrigin::services`], from which later code
+    /// must read them.
     pub(crate) services: Vec<String>,
-    /// The last request to reread its file and keys that the hook has completed. A request is
-    /// identified by its [`QueueStatus::probe`] value.
+    /// The last value of [`QueueStatus::probe`] that the hook has acknowledged. Each new value asks
+    /// the hook to reread its hook file and keys.
     pub(crate) confirmed: u64,
     pub(crate) has_never_passed: bool,
     /// Whether the hook's last change failed and was not rolled back. If so, the hook's service is
@@ -35,11 +36,13 @@ pub(crate) struct HookFacts {
     /// Whether the hook ran its command with the rendered files, and then stayed healthy for its `healthy-for` period.
     pub(crate) has_held: bool,
     pub(crate) failed_step: String,
-    /// The last output lines of the failed step. Only hosts that run release 0.3.0 send this field.
-    /// Members that run 0.3.0 write it to the Raft log.
+    /// The last output lines of the failed step, as sent by hosts that run release 0.3.0. Newer
+    /// hosts use `step_output` instead, because members that run 0.3.0 write this field to the Raft
+    /// log.
     pub(crate) output: String,
-    /// The failed step's output, as sent by agents newer than 0.3.0. The receiving member clears
-    /// this field, so the output never reaches the Raft log.
+    /// The failed step's output, as sent by hosts newer than 0.3.0. It may contain secrets, so the
+    /// receiving member keeps it only in memory, and clears this field before the request reaches
+    /// the Raft log.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) step_output: Option<StepOutput>,
     /// The hook's `services` setting. `None` means that the hook affects every service on its host.
@@ -128,7 +131,8 @@ pub(crate) struct QueueStatus {
     pub(crate) is_behind: bool,
     pub(crate) place: QueuePlace,
     /// Whether the host may skip the default `healthy-for` period, because some host has already
-    /// stayed healthy with identical files. An explicit `healthy-for` still applies.
+    /// stayed healthy with identical files and hook settings. An explicit `healthy-for` still
+    /// applies.
     pub(crate) skips_hold: bool,
     /// The last good version of the keys, for a new host to use during a halt. It is withheld from
     /// long-poll responses, because any caller may poll the queue, even without permission to read
@@ -153,8 +157,8 @@ pub(crate) struct QueueStatus {
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct TurnTerms {
     /// The keys of the services for which another instance can take over the traffic. The hook may
-    /// withdraw these services before running its command. The keys are normalized by
-    /// `to_service_keys`.
+    /// withdraw these services before running its command. The keys have no `v3:` prefix or leading
+    /// slash (see `to_service_keys`).
     pub(crate) replaceable: Vec<String>,
     /// Whether some service on the host was down before the turn, and it is unknown whether the
     /// hook manages that service. If so, the hook runs `verify` before the change, so that an
@@ -172,8 +176,8 @@ pub(crate) struct ListedBlocker {
     /// A stable identifier for the cause of the wait, such as `last-instance`.
     pub(crate) kind: String,
     pub(crate) reason: String,
-    /// Whether the host will stay blocked until something is repaired or an operator intervenes.
-    /// False if a pending turn will unblock the host.
+    /// Whether the wait needs a repair or an operator, because no pending turn or reboot will end
+    /// it. False if the cause is a halt or a failed host, since those are reported separately.
     pub(crate) is_stuck: bool,
     /// The command that an operator can run to unblock the host.
     pub(crate) command: Option<String>,
@@ -253,9 +257,9 @@ pub(crate) struct RebootRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RolloutQuery {
-    /// The key prefixes that extend the listing. By default, a rollout is listed only if the caller
-    /// may read one of its keys. It is also listed if its keys overlap one of these prefixes, and
-    /// the caller may read that prefix.
+    /// Key prefixes whose rollouts should be listed too. Normally, the caller sees a rollout only
+    /// if it may read one of the rollout's keys. For a rollout that overlaps one of these prefixes,
+    /// permission to read the prefix is enough.
     pub(crate) prefixes: Vec<(Api, String)>,
     /// The rollouts whose hosts should reread their hook files and keys, and confirm that they are up to date.
     pub(crate) probe: Vec<Group>,

@@ -142,8 +142,9 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// Returns whether the request reports a failure that the host is about to roll back. This is
-    /// urgent, because the host waits for the response before it starts the rollback.
+    /// Returns whether the request reports a failed change that the host is about to roll back.
+    /// Such a request must not be delayed, because the host waits for the response before it starts
+    /// the rollback.
     pub(crate) fn is_urgent(&self) -> bool {
         matches!(self.step, RolloutStep::Failed { phase, .. } if phase == Phase::RollingBack)
     }

@@ -34,7 +34,7 @@ pub(crate) struct View {
     /// `digest_try`. It may differ between hosts.
     pub(crate) content: String,
     /// The part of the keys that the host lacks permission to read. The member that receives the
-    /// request checks this field and then clears it, so it is never replicated.
+    /// host's request checks this field and then clears it, so it is never replicated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) gap: Option<Gap>,
 }

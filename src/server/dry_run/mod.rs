@@ -171,9 +171,9 @@ fn check_options(launch: &Launch, forecast: &mut Forecast) -> (Option<MemberConf
     (None, false)
 }
 
-/// Returns a configuration with the data directory that the dry run should check. If the etcd that
-/// oxetcd would take over is running, uses the directory of that process, even if `config` names a
-/// different one.
+/// Returns a configuration with the data directory that the dry run should check. If an etcd
+/// process is running (`launch.process`), uses its directory even if `config` names another,
+/// because that is the data to take over.
 fn choose_data(
     config: Option<MemberConfig>,
     is_whole: bool,

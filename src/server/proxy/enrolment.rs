@@ -42,9 +42,9 @@ use crate::wal::{ENROLMENT_FILE, RealDisk, load_enrolment, save_enrolment};
 /// intervals, another host may take the worker's name.
 const INTERVAL: Duration = Duration::from_secs(15);
 
-/// The interval at which a worker checks in with a member older than 0.4.0. Newer members signal CA
-/// changes in their responses to ordinary polls. Older members do not, so the worker must check in
-/// more often than `INTERVAL`.
+/// The interval at which a worker confirms its enrolment with a member older than 0.4.0. It is
+/// shorter than `INTERVAL`, because the worker then relies on these requests to learn of CA
+/// changes. Newer members also signal CA changes in their responses to ordinary polls.
 const OLD_MEMBER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The interval between check-ins while the worker is refused or cannot reach a member.
@@ -78,14 +78,17 @@ struct Record {
     key: HostKey,
     /// The public keys of the CAs that the worker trusts.
     cas: Vec<P256Key>,
-    /// MACs, issued by members, that prove this worker received the CAs in `cas`. Members reject a
-    /// worker that has no current CA on record, as after restoring a backup from before a secret
-    /// rotation. The worker presents these MACs to be accepted again.
+    /// MACs, issued by members, with which this worker can prove that it has received the CAs in
+    /// `cas`.
+    ///
+    /// The cluster records which CAs each worker has, and rejects a worker whose CAs are all
+    /// obsolete. That record is outdated after restoring a backup from before a secret rotation.
+    /// The MACs then get the worker accepted again.
     endorsements: BTreeSet<String>,
     /// The id of the last join token used, to detect that the worker was given a new token.
     ///
-    /// A token names a CA for the worker to trust, and a new token resets `cas` to that CA.
-    /// Resetting `cas` on every restart could bring back a CA that the members have since retired.
+    /// Only a new token resets `cas` to the CA that the token names. An old token must not do so at
+    /// each restart, because the members may have retired its CA.
     token: Option<ShortId>,
 }
 
@@ -142,8 +145,9 @@ impl Enrolment {
             && record.token != Some(claims.id)
         {
             record.token = Some(claims.id);
-            // Trust only the CA named in the new join token. The old secret may have been stolen,
-            // and trusting its CA would let the thief pose as a member and receive the new token.
+            // Trust only the CA named in the new join token, and forget the earlier CAs. The
+            // cluster's secret may have been replaced because it was stolen. With an earlier CA,
+            // the thief could pose as a member and receive the new token.
             record.cas = vec![claims.ca];
         }
 
@@ -307,11 +311,10 @@ impl Enrolment {
     }
 
     /// Asks the member at `address` to confirm this worker's enrolment. Includes the join token if
-    /// the worker is not currently accepted.
+    /// the cluster does not currently accept the worker.
     ///
-    /// The token is sent only to a server whose certificate comes from the CA that the token names.
-    /// The worker's other CAs are not trusted with the token, because the peer secret behind one of
-    /// them may have been stolen.
+    /// The worker may trust several CAs, but sends the token only to a server certified by the CA
+    /// that the token names. The other CAs may derive from a stolen peer secret.
     async fn ask(&self, upstream: &Upstream, address: &Address) -> io::Result<Verdict> {
         if upstream.dialer.is_stalled(address) {
             return Err(io::ErrorKind::TimedOut.into());

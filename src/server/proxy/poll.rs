@@ -30,8 +30,9 @@ pub(super) struct Polled {
     pub(super) cluster: String,
     /// The client addresses of all members.
     pub(super) listed: Vec<Address>,
-    /// A digest of all members' URLs and CAs. If the polled member is older than 0.4.0, both this
-    /// field and `quorum` are `None`.
+    /// A digest of all members' URLs and CAs. While it is unchanged, the worker does not fetch the
+    /// member list again. `None` if the polled member is older than 0.4.0, in which case `quorum`
+    /// is `None` too.
     pub(super) members_digest: Option<u64>,
     pub(super) has_leader: bool,
     pub(super) quorum: Option<Quorum>,

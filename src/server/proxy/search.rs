@@ -13,13 +13,13 @@ use crate::cluster::Address;
 use crate::membership::client::list_reasons;
 use crate::net::liveness::Freshness;
 
-/// The timeout for each further response once a search for a healthy member has found an unhealthy
-/// one. It keeps an unresponsive member from prolonging the search, which would delay the next
-/// health check.
+/// How long a search for a healthy member waits for each further response, once an unhealthy member
+/// has responded. Without this limit, an unresponsive member would prolong the search and delay the
+/// next health check.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
-/// The lowest store index that identifies a cluster as recovered or restored, rather than newly
-/// created. A recovery or restore makes the index jump above this value.
+/// The lowest store index of a recovered or restored cluster. A recovery or restore makes the index
+/// jump at least this high, which lets a worker tell such a cluster from a new, empty one.
 const RECOVERED_INDEX_MIN: u64 = 1_000_000_000;
 
 /// The reason why a search found no usable member.
@@ -113,13 +113,15 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Chooses the member that this worker uses when no healthy member of its own cluster was
-    /// found. Prefers an unhealthy member of that cluster. If there is none, and all responding
-    /// members belong to one other cluster, switches to the other cluster.
+    /// Chooses a fallback member for this worker, after the search has found no healthy member of
+    /// the worker's own cluster. In order of preference:
     ///
-    /// `is_pinned` means that the worker has reached its own cluster since it started. If so, it
-    /// switches only to a recovered or restored cluster, never to an empty cluster that a
-    /// reinstalled host has founded.
+    /// 1. An unhealthy member of the worker's own cluster.
+    /// 2. A member of another cluster, if all members that responded belong to that cluster.
+    ///
+    /// `is_pinned` means that the worker has reached its own cluster since startup. The other
+    /// cluster must then be a recovered or restored one. This keeps the worker from switching to an
+    /// empty cluster that a reinstalled host has founded.
     pub(super) async fn settle(mut self, is_pinned: bool) -> Result<Polled, NoRoute> {
         if let Some(member) = self.unhealthy {
             return Ok(member);

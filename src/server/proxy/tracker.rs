@@ -68,20 +68,20 @@ pub(in crate::server) struct Tracker {
     /// ignored.
     sources: u32,
     recorded: Value,
-    /// Whether this process has reached its cluster. If so, it refuses a cluster with a different
-    /// ID, unless that cluster results from a recovery or restore.
+    /// Whether this process has reached its cluster since it started. If so, it switches to a
+    /// cluster with a different ID only if that cluster results from a recovery or restore. This
+    /// keeps it away from an empty cluster that a reinstalled host has founded.
     is_pinned: bool,
     /// Whether the last check found a healthy member.
     is_healthy: bool,
     placement: Placement,
     /// The last poll response from the member that currently receives the forwarded requests.
     last: Option<Polled>,
-    /// The start of the current `PEERS_INTERVAL`, which rate-limits polls of the `-peers`
-    /// addresses. It is reset by each check that finds a healthy member, and whenever such a poll
-    /// is due.
+    /// The time at which a healthy member was last found, or a poll of the `-peers` addresses was
+    /// last allowed. The next poll of those addresses is allowed `PEERS_INTERVAL` later.
     ///
-    /// The limit does not apply if the cluster has never been reached, or if all known members are
-    /// gone.
+    /// This rate limit does not apply if the cluster has never been reached, or if all known
+    /// members are gone.
     members_verified: Instant,
     /// The reason why enrolment failed. If set, it is reported as the cause when no member is
     /// usable.
@@ -362,8 +362,8 @@ impl Tracker {
         // Poll the current member once more before switching, because it may just have recovered
         // from a stall or an election.
         //
-        // Wrap the poll in a hard timeout. `poll_healthy` waits beyond its own limit while the
-        // member answers other requests, and a member can do that even without a quorum.
+        // Enforce `LAST_CHANCE` with an outer timeout. `poll_healthy` extends its own limit as long
+        // as the member answers other requests, which even a member without a quorum can do.
         let polling = poller.poll_healthy(in_use, Freshness::Recent, LAST_CHANCE);
         let recovered = timeout(LAST_CHANCE, polling).await.ok().flatten();
         Ok(recovered.unwrap_or(found))
@@ -402,9 +402,10 @@ impl Tracker {
         }
 
         // No known member is healthy, so try the `-peers` addresses next. That opens new
-        // connections, so it is rate-limited by `asks_peers` while any known member still exists.
+        // connections, so skip it if a known member is still running, unless the caller's rate
+        // limit allows it (`asks_peers`).
         //
-        // Count a member with a stalled connection as existing, because polling it through `-peers`
+        // Count a member with a stalled connection as running, because polling it through `-peers`
         // would only time out again.
         let is_stalled = |member| self.upstream.dialer.is_stalled(member);
         let members_exist =

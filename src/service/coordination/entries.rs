@@ -31,12 +31,12 @@ pub(super) fn to_entries(
         return Vec::new();
     };
 
-    // A decision lists the keys of the service instances that must take over traffic. The store
-    // refuses the log entry unless all of those keys are still announced.
+    // A decision may rely on certain service instances to take over traffic. The store refuses the
+    // Raft log entry unless their keys (`required_announcements`) are still announced.
     //
-    // Leave out any key that the store cannot find even now, because it would always cause a
-    // refusal. For example, a key with invalid UTF-8 is never found, because its name as a string
-    // differs from the stored bytes.
+    // Leave out any key that the store cannot find even now, so that the entry is not refused every
+    // time. This happens, for example, if a key is not valid UTF-8, because converting it to a
+    // string alters it.
     let mut required_announcements = decision.required_announcements.clone();
     required_announcements.retain(|key| store.is_announced(key));
 
@@ -64,7 +64,8 @@ pub(super) fn to_entries(
 }
 
 /// Splits `update` into parts that fit in `bytes_max`, and gives the parts consecutive revisions.
-/// `decisive` names the records that must be committed last.
+/// `decisive` names the records that must take effect together. They are put last, so that they
+/// share the final part.
 fn split(
     mut update: RecordUpdate,
     decisive: &BTreeSet<String>,
@@ -98,8 +99,7 @@ fn split(
         .collect()
 }
 
-/// Lists the records that must take effect together. A large update is split over several log
-/// entries, and these records are put last so that they share the final entry:
+/// Lists the records that must take effect together, even if `split` divides the update:
 ///
 /// - The fleet-wide record.
 /// - The records of all key changes and rollouts.

@@ -41,8 +41,9 @@ const TICK_PAUSE: Duration = Duration::from_millis(25);
 /// The timeout for collecting host reports from the other members.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The timeout for collecting host reports while a member is unreachable. It is shorter than
-/// `GATHER_TIMEOUT`, because every collection then waits for the full timeout.
+/// The timeout for collecting host reports while a member is unreachable. That member never
+/// responds, so every collection runs into the timeout. It is therefore shorter than
+/// `GATHER_TIMEOUT`.
 const DEGRADED_GATHER_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How long a request may queue behind other decisions. It is then refused, and its sender retries.
@@ -180,12 +181,13 @@ impl LeaderCoordinator {
             };
         }
 
-        // Spawn a task, so that the lock on `current` is held while the log entry is in flight.
-        // Without the task, a client disconnect would drop this future and release the lock early.
+        // Commit the decision in a separate task, so that `current` stays locked until the Raft
+        // write has finished. Without the task, a client disconnect would drop this future and
+        // release the lock early.
         let author = find_author();
         let deciding = tokio::spawn(async move {
-            // Commit the coordinator's own pending decisions before handling an operator's command.
-            // With a separate log entry, those decisions are not attributed to the operator.
+            // Before handling an operator's command, commit any automatic decisions that are due.
+            // That gives them their own Raft log entry, so they are not attributed to the operator.
             if author.is_some() {
                 self.decide_and_commit(&mut current, None, None).await?;
             }

@@ -19,8 +19,8 @@ pub(crate) enum Restriction {
     User,
     /// Users with the role `root`, or anyone if access control is off.
     Root,
-    /// Users with the role `root`. If access control is off, the caller is admitted only if
-    /// `is_trusted`, which is determined from the caller's host or certificate.
+    /// Users with the role `root`. If access control is off, only callers with `is_trusted`, which
+    /// is set for a direct request from this host or from the holder of a trusted certificate.
     Administrator { is_trusted: bool },
 }
 
@@ -276,9 +276,9 @@ impl Service {
 
         if permission.is_some() {
             let store = &self.applied().store;
-            // Check the range's use of the `${host}` placeholder, unless the role already has this
-            // range. Granting an existing range again is how an operator reduces a permission, so
-            // that must never be refused.
+            // Refuse a range that uses the `${host}` placeholder invalidly, unless the role already
+            // has that range. An operator reduces a permission by granting the same range with
+            // fewer rights, which must always be possible.
             let is_new = store.grants().of_role(&role).all(|(old, _)| *old != range);
             if is_new && store.hosts().is_managed {
                 (store.check_range(&range)).map_err(|why| AdminError::Refused(why.to_string()))?;
@@ -305,9 +305,9 @@ impl Service {
     async fn change(&self, change: Change) -> Result<Header, AdminError> {
         let mut result = self.change_access(change.clone()).await;
         if matches!(result, Err(ServiceError::Store(_))) {
-            // Retry, because a concurrent change of the access rules was applied first. This member
-            // now has the new rules, so the retry can report a specific error, such as "user
-            // exists".
+            // A concurrent change of the access rules made this change fail, with only an error
+            // text. Retry, because `change_access` now validates against the new rules and can
+            // return a typed error, such as "user exists".
             result = self.change_access(change).await;
         }
 

@@ -48,18 +48,19 @@ impl Claim {
             };
 
             self.writes.done.clear();
-            // If this request was too slow to take the lock or leadership at the head of the queue,
-            // its key was removed as abandoned. In that case, loop to join the queue again. In all
-            // other cases, return.
+            // Return, unless this request's key was removed as abandoned (`was_unclaimed`). That
+            // happens if the request reached the head of the queue, but was too slow to take the
+            // lock or leadership. The client is still waiting, so loop to join the queue again.
             if first.is_some() || !self.queue.was_unclaimed(&key) {
                 return Ok(first);
             }
         }
     }
 
-    /// Builds the transaction that adds the caller's key to the lock or election queue. An existing
-    /// key keeps its position and its value. The value is not overwritten, because this call may be
-    /// a delayed attempt that the client has already abandoned.
+    /// Builds the transaction that adds the caller's key to the lock or election queue. If another
+    /// request with the same lease has already added the key, the key keeps its position and its
+    /// value. This keeps a delayed request, which the client has already abandoned, from
+    /// overwriting a newer value.
     fn to_entry(&self) -> Op {
         let create = vec![Op::Put(self.put.clone())];
         let keep = vec![Op::Put(self.to_touch())];
@@ -70,8 +71,8 @@ impl Claim {
         })
     }
 
-    /// Returns three transaction operations: `write`, a read of this request's own key, and a read
-    /// of the first key in the queue.
+    /// Adds reads after `write`, so that the same transaction shows whether this request is first
+    /// in the queue.
     fn with_reads(&self, write: Op) -> Vec<Op> {
         let read_own_key = Op::Range(first_of(KeyRange::single(self.put.key.clone())));
         let read_head = Op::Range(first_of(self.queue.range.clone()));
@@ -111,9 +112,10 @@ impl Claim {
             } else if position.own.version == 1 {
                 return Ok(Some((position.own, position.header)));
             } else {
-                // Requests with the same lease share this key. If one of them was cancelled, its
-                // cleanup may remove the key unless the key is written again. Rewrite the key, but
-                // keep its value, which a `Proclaim` call may have updated.
+                // The key is first in the queue, but other requests with the same lease have
+                // written it too. If one of them was cancelled, its cleanup could remove the key.
+                // Write the key again to show that it is still in use. Keep its value, which a
+                // `Proclaim` call may have updated.
                 last = self.rewrite(caller, &key, self.to_touch()).await?;
             }
         }

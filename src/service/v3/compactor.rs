@@ -16,8 +16,9 @@ use crate::consensus::Role;
 use crate::service::Service;
 use crate::store::mvcc::Revision;
 
-/// The maximum interval between periodic compactions. As in etcd, the compactor records the current
-/// revision ten times per interval, to learn which revisions are old enough to compact.
+/// The maximum interval between periodic compactions. The interval equals the configured retention
+/// period, up to this limit. As in etcd, the compactor records the current revision ten times per
+/// interval.
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
 
 /// The minimum interval at which the compactor records the current revision, to learn later which

@@ -11,8 +11,8 @@ use super::{Header, Service, V3Error};
 use crate::access::Principal;
 use crate::store::mvcc::{Error, LeaseId, Operation, Permission, Renewals, Reply};
 
-/// The maximum number of concurrent renewals when a request's leases are renewed with one write
-/// each, rather than as a batch.
+/// The maximum number of individual lease renewals in flight for one request. Leases are normally
+/// renewed in one batch, and individually if the store refuses the batch.
 const SINGLE_RENEWALS_MAX: usize = 64;
 
 /// The TTL and response header for each renewed lease. The TTL is 0 if the lease no longer exists.
@@ -42,9 +42,10 @@ impl Service {
         Ok(((id, ttl_of(&reply)), header))
     }
 
-    /// Renews the leases in `ids`, in one log entry if possible. Duplicate ids are ignored. On
-    /// failure, returns the error together with the renewed leases that precede the failed lease in
-    /// `ids`.
+    /// Renews the leases in `ids`, in one Raft log entry if possible. Duplicate ids are ignored.
+    ///
+    /// Returns the renewed leases, and the first error if there is one. After an error, only the
+    /// leases that come before the failed one in `ids` are returned.
     pub(crate) async fn renew_all(
         &self,
         caller: &Principal,

@@ -46,8 +46,9 @@ use crate::consensus::{AppliedState, V3Written};
 use crate::store::Store;
 use crate::store::mvcc::{self, Error, Operation, Reply, Revision};
 
-/// How long the cluster must have had no leader before [`Service::try_barrier`] returns at once
-/// instead of waiting for an election.
+/// How long the cluster must have had no leader before [`Service::try_barrier`] stops waiting for
+/// an election. Requests that use that method are then served at once, from this member's possibly
+/// stale state.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The revision and Raft term reported in a v3 response.
@@ -73,7 +74,7 @@ impl Service {
     }
 
     /// Returns how long this member has been without a working leader, or `None` if it has one. A
-    /// leader does not count while it refuses requests because too many of the cluster's initial
+    /// leader is not working if it must refuse requests because too many of the cluster's initial
     /// voters are missing.
     pub(crate) fn leaderless_for(&self) -> Option<Duration> {
         let applied = self.applied();
@@ -119,8 +120,9 @@ impl Service {
         self.inspect(|applied| check(&applied.store))
     }
 
-    /// Commits an operation. It is authorized twice: before it is proposed, to keep denied operations out of the log, and
-    /// again when it is applied.
+    /// Commits an operation. Permissions are checked twice: before the proposal, to keep denied
+    /// operations out of the Raft log, and again when the entry is applied, because the access
+    /// rules may have changed.
     pub(crate) async fn submit(
         &self,
         caller: &Principal,

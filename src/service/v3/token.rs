@@ -16,9 +16,9 @@ use crate::access::{NO_PASSWORD, Principal, Rules, User};
 /// The default lifetime of a login token, in seconds.
 const LIFETIME: u64 = 3600;
 
-/// The idle timeout of an expired token, in seconds. A member keeps accepting an expired token
-/// until it goes unused at that member for this long. This is needed because etcd extends tokens on
-/// use, so many clients never authenticate again.
+/// The idle timeout of a login token that is past its lifetime, in seconds. A member keeps
+/// accepting the token until it goes unused at that member for this long. This imitates etcd, which
+/// extends a token on each use. Many clients rely on that, and never log in again.
 const IDLE_MAX: u64 = 300;
 
 /// The maximum number of tokens whose last use is tracked. Using a tracked token extends its life.
@@ -39,9 +39,9 @@ pub(crate) struct Tokens {
 pub(crate) enum TokenUse {
     /// A lease renewal, which is accepted even with an expired token.
     ///
-    /// Older etcd releases check no token on renewals, so clients do not log in again if one is
-    /// refused. For example, Patroni older than 4.1 would demote its primary, if it reconnected to
-    /// another member and that member refused its token.
+    /// Older etcd releases check no token on renewals, so clients do not log in again after a
+    /// refused renewal. For example, Patroni older than 4.1 would demote its primary if it
+    /// reconnected to another member that refused its token.
     Renewal,
     Other,
 }

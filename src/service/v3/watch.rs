@@ -21,9 +21,11 @@ pub(crate) struct Watches {
     stream: WatchStream,
     /// The hash of the access rules under which all watches were last authorized. `None` forces a reauthorization.
     rules: Option<u64>,
-    /// Whether the caller's credentials were ever valid. If not, new watches are refused, but the
-    /// stream stays open: closing it would only make the client reconnect with the same
-    /// credentials.
+    /// Whether the caller's credentials have ever been valid on this stream. Invalid credentials
+    /// close the stream only if this is set.
+    ///
+    /// If they were never valid, new watches are refused but the stream stays open. Closing it
+    /// would only make the client reconnect with the same credentials.
     was_valid: bool,
     /// Responses to send before any further events, at most one per watch.
     queued: VecDeque<(WatchResponse, Header)>,
@@ -151,10 +153,10 @@ impl Watches {
             Some(Notice::Compacted(id, at)) => (WatchResponse::Compacted(id, at), header.revision),
             None => {
                 if is_busy {
-                    // `next_notice` scans a limited number of changes per call, so more events may
-                    // remain. Ask to be polled again instead of looping, so that a backlog does not
-                    // starve other tasks. Without a backlog this is not needed, because `sync`
-                    // registers the waker for new changes.
+                    // The stream has a backlog, and `next_notice` scans only part of it per call,
+                    // so events may remain. Ask to be polled again instead of looping, so that the
+                    // backlog does not starve other tasks. The waker that `sync` registers covers
+                    // only new changes.
                     context.waker().wake_by_ref();
                 }
                 return Poll::Pending;

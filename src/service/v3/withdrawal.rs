@@ -40,53 +40,56 @@ use crate::store::mvcc::{KeyValue, OpResult, Operand};
 use crate::store::reserved::WITHDRAWN;
 use crate::store::{Command, Content, Path, encoding};
 
-/// The time for which a shared key may stay unclaimed at the head of a lock or election queue,
-/// before it is removed as abandoned.
+/// The time after which a key at the head of a lock or election queue is removed as abandoned,
+/// unless a request claims it.
 ///
-/// Requests with the same lease share one key. When that key reaches the head, a request that is
-/// still waiting claims it by writing it again.
+/// This applies to a key that is shared by several requests with the same lease. When the key
+/// reaches the head, a request that is still waiting claims the key by writing it again.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
 
-/// The TTL of a [`Record`], which marks a lock or election request as withdrawn or waiting. Once
-/// its records have expired, a shared key can no longer be recognized as abandoned, and stays until
-/// its lease ends.
+/// The TTL of a [`Record`], which marks a lock or election request as withdrawn or waiting.
+///
+/// Requests with the same lease share one key in the queue. Once their records have expired, that
+/// key cannot be recognized as abandoned, and stays until the lease ends.
 const RECORD_TTL: Duration = Duration::from_secs(600);
 
 /// The time that a lock or election call waits in the queue before it writes a [`Record::Waiting`]
-/// marker. The marker helps to remove the call's key if the call is abandoned. Most calls reach the
-/// head of the queue sooner, and avoid that write.
+/// marker. The delay saves that write for most calls, which reach the head of the queue sooner.
 const RECORD_WAITING_AFTER: Duration = Duration::from_secs(1);
 
 /// The delay between attempts to remove an abandoned call from a lock's or election's queue, while
 /// the cluster is unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// A replicated marker about a key in a lock or election queue, used to clean up after abandoned
-/// calls. It is stored in the v2 tree under [`WITHDRAWN`].
+/// A replicated marker that records whether a v3 lock or election call is still waiting or was
+/// abandoned. The markers show when the call's key may be removed from the queue. They are stored
+/// in the v2 tree under [`WITHDRAWN`].
 #[derive(Clone, Copy)]
 enum Record {
     /// The call that wrote this version of the key was abandoned.
     Withdrawn(i64),
     /// The lock or election call that wrote this version of the key is still waiting.
     ///
-    /// Calls with the same lease share one key. When a shared key reaches the head of the queue, a
-    /// waiting call must write it again, or the key may be removed as abandoned.
+    /// Calls with the same lease share one key. With this marker, a call promises to write a shared
+    /// key again when it reaches the head of the queue. If no call does so, the key may be removed
+    /// as abandoned.
     Waiting(i64),
     /// The key was removed as abandoned: it had reached the head of the queue, but no waiting call
     /// came to take the lock or leadership.
     Unclaimed,
 }
 
-/// The writes that one lock or election call has made to its key in the waiting queue. If the key
-/// is deleted and created again, the earlier writes are forgotten.
+/// The writes that one lock or election request has made to its key in the queue. They are tracked
+/// so that they can be withdrawn if the client abandons the request. If the key is deleted and
+/// created again, the earlier writes are forgotten.
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) done: Vec<Written>,
     /// The write in flight. The future yields `None` if the call's key has been deleted from the
     /// queue.
     pub(super) pending: Option<BoxFuture<'static, Result<Option<Written>, V3Error>>>,
-    /// A guard that delays the member's shutdown until these writes are withdrawn, so that no
-    /// abandoned key is left in the queue.
+    /// A guard that delays the member's shutdown, so that an abandoned lock or election call has
+    /// time to remove its key from the queue.
     pub(super) stop_delay: Option<StopDelay>,
 }
 
@@ -119,9 +122,9 @@ impl Queue {
     /// Withdraws an abandoned lock or election call from the queue. Acts as root, because the
     /// caller may have lost its write permission in the meantime.
     pub(super) async fn withdraw(self, mut writes: Writes) {
-        // Wait for the write in flight, because withdrawing it requires knowing which key version
-        // it created. Warn if the write's result is lost, which can happen when this member
-        // installs a snapshot.
+        // The abandoned call may still have a write of its key in flight. Wait for that write, to
+        // learn which version of the key to withdraw. Warn if the result is lost, which can happen
+        // when this member installs a snapshot.
         if let Err(V3Error::Unavailable(Refused::Unanswered)) = writes.finish().await {
             let name = String::from_utf8_lossy(&self.range.key);
             warn!(
@@ -137,9 +140,9 @@ impl Queue {
         }
     }
 
-    /// Returns whether the lock or election key `kv` was deleted for being unclaimed. A key is
-    /// unclaimed if it reaches the head of its queue, but no waiting request takes the lock or
-    /// leadership.
+    /// Returns whether the lock or election key `kv` was deleted as abandoned. That happens if the
+    /// key reaches the head of its queue, but its request does not take the lock or leadership in
+    /// time.
     pub(super) fn was_unclaimed(&self, kv: &KeyValue) -> bool {
         self.is_recorded(kv, Record::Unclaimed)
     }
@@ -182,8 +185,9 @@ impl Queue {
                 .await?;
         }
 
-        // Reread the key only after this call's withdrawal is recorded. If two calls withdraw
-        // concurrently, the later call then sees both withdrawals and can remove the key.
+        // Remove the key if all lock or election calls that wrote it have been withdrawn. Read it
+        // only now, after recording this call's withdrawal, so that the later of two concurrent
+        // withdrawals sees both.
         let Some(Position { own, .. }) = self.locate(&Principal::Root, &last.own).await? else {
             return Ok(());
         };
@@ -201,19 +205,21 @@ impl Queue {
     /// Removes `last`, the key of an abandoned lock or election request, unless another request
     /// still uses it.
     ///
-    /// Requests with the same lease share one key. Once the key reaches the head of the queue, a
-    /// request that is still waiting has [`UNCLAIMED_MAX`] to claim the key by writing it again.
+    /// Requests with the same lease share one key. A request that is still waiting claims the key
+    /// by rewriting it when the key reaches the head of the queue. So the key is removed only after
+    /// it has been at the head for [`UNCLAIMED_MAX`] without a write.
     async fn remove_if_unclaimed(&self, last: &KeyValue) -> Result<(), V3Error> {
         let mut are_calls_known = false;
         while let Some(position) = self.locate(&Principal::Root, last).await?
             && position.own.mod_revision == last.mod_revision
         {
-            // Allow the key's removal only if every request that wrote it has left a `Withdrawn` or
-            // `Waiting` marker. A writer without a marker, such as a client library, may hold the
-            // lock without claiming the key.
+            // Remove the key only if every request that wrote it has left a `Withdrawn` or
+            // `Waiting` marker. Requests that leave markers write the key again when they take the
+            // lock. Other writers, such as client libraries, do not, so they may hold the lock
+            // although the key is unchanged.
             //
-            // Remember a positive result, because the markers may expire while the key is still
-            // queued.
+            // Keep `are_calls_known` true once it is set, because the markers may expire while the
+            // key is still queued.
             are_calls_known = are_calls_known || self.has_only_known_calls(last);
             let is_first = position.before.is_none();
 
@@ -242,8 +248,8 @@ impl Queue {
 
     /// Stores the marker `record` for `kv`, a key in a lock or election queue.
     ///
-    /// A full store refuses the marker. An abandoned key that several requests shared may then
-    /// remain until its lease ends.
+    /// A full store refuses the marker, but this method still returns `Ok`. An abandoned key that
+    /// several requests shared may then remain until its lease ends.
     async fn record(&self, kv: &KeyValue, record: Record) -> Result<(), Refused> {
         let command = Command::Set {
             path: to_path(kv, record),
@@ -258,8 +264,8 @@ impl Queue {
     }
 }
 
-/// Returns the internal v2 key that records a fact about the v3 lock or election key `kv`. `record`
-/// is the fact, for example that the call which wrote `kv` was abandoned.
+/// Returns the internal v2 key that stores `record`, a marker about the v3 lock or election key
+/// `kv`. For example, a marker can say that the request which wrote `kv` was abandoned.
 fn to_path(kv: &KeyValue, record: Record) -> Path {
     let created = kv.create_revision;
     let key = encoding::hash::bytes(&kv.key);

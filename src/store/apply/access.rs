@@ -17,8 +17,8 @@ impl Store {
             self.change_rules(change)
         };
 
-        // Report a refusal as a conflict. The request was valid when a member received it, so a
-        // concurrent change must have been applied first.
+        // Report a refusal as a conflict (`TestFailed`). The change was valid when a member
+        // received it, so a concurrent change must have invalidated it since.
         let created = changed.map_err(|refusal| Error {
             code: Code::TestFailed,
             cause: refusal.to_string(),
@@ -40,17 +40,19 @@ impl Store {
         };
 
         let mut changed = self.clone();
-        // Release 0.2.0 changed a role's v2 paths without updating its v3 ranges. An operator can
-        // repair the role by repeating the change. To allow that, update only the v3 ranges if the
-        // v2 paths already reflect the change.
+        // If the role's v2 paths already reflect `change`, skip `change_rules` but still update the
+        // v3 ranges. Release 0.2.0 updated only the v2 paths, and this lets an operator repair such
+        // a role by repeating the change.
         let created = !self.access.has_paths_of(change) && changed.change_rules(change)?;
         (changed.set_permissions(role, ranges)).map_err(|_| Refusal::TooMany)?;
         *self = changed;
         Ok(created)
     }
 
-    /// If `change` alters a role's v2 paths, returns the role's name and the equivalent changes to its v3 key ranges.
-    /// Paths are mirrored to v3 only with managed TLS.
+    /// Mirrors a change of a role's v2 permissions to v3. Returns the role's name and the
+    /// equivalent changes to its v3 key ranges, if there are any.
+    ///
+    /// Permissions are mirrored only with managed TLS, and never for the guest and root roles.
     pub(crate) fn find_range_changes<'a>(
         &self,
         change: &'a Change,

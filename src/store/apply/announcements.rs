@@ -12,10 +12,11 @@ use crate::store::{
 };
 
 impl Store {
-    /// Renews each key independently, so that a refused renewal does not affect the rest of the batch.
+    /// Renews the TTL or lease of each announced key in `command`. A refused renewal does not
+    /// affect the others.
     ///
-    /// The outcome has one event per key. Its action is [`Action::CompareAndSwap`] if the key was renewed, and
-    /// [`Action::Get`] otherwise.
+    /// The outcome has one event per key, whose action serves as a result code:
+    /// [`Action::CompareAndSwap`] if the key was renewed, and [`Action::Get`] if not.
     pub(super) fn apply_key_renewals(
         &mut self,
         command: &KeyRenewals,

@@ -8,8 +8,9 @@ use crate::cluster::ClusterVersion;
 use crate::store::state::counters::Counter;
 use crate::store::tree::node::Node;
 
-/// Maximum number of existing names to examine when generating the name of an in-order (`POST`)
-/// key. This bounds the cost of one creation.
+/// Maximum number of names to try for a new in-order (`POST`) key. The key is normally named after
+/// the next store index, but that name may be taken. The limit bounds the cost of finding a free
+/// name.
 const NAMES_TRIED: usize = 100;
 
 /// The action to take if the key being created already has a value.
@@ -100,9 +101,9 @@ impl Store {
             })
         };
 
-        // An in-order key is normally named after the store index. The directory may already hold a
-        // higher number, as in an imported queue. In that case, continue from that number, so that
-        // the new key sorts last.
+        // A key created with `POST` is normally named after the store index. A directory copied
+        // from another cluster may already hold a higher number. From cluster version 2 on,
+        // continue from that number, so that the new key sorts last.
         if self.version >= ClusterVersion::V2
             && let Some(last) = self.last_in_order(directory)
             && (self.index..u64::MAX).contains(&last)

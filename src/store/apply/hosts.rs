@@ -84,8 +84,9 @@ impl Store {
         self.hosts.is_managed && self.access.enabled
     }
 
-    /// Enables access control for [`HostChange::Secure`]. Creates the root user and each of `roles`
-    /// unless they already exist. The guest role is always overwritten.
+    /// Enables access control for managed TLS ([`HostChange::Secure`]). Creates the root user and
+    /// each of `roles`, unless they already exist. Always resets the guest role, so that anonymous
+    /// callers keep only the v2 permissions that `roles` gives them.
     fn secure(&mut self, roles: &BTreeMap<String, Permissions>) {
         let root = Change::CreateUser {
             name: ROOT.to_owned(),

@@ -114,8 +114,9 @@ impl Store {
         self.execute(command, events)
     }
 
-    /// Applies a log entry of any cluster version, as [`Store::apply`] does. `term` is the entry's Raft term. The result
-    /// of a v3 command is discarded; call [`Store::apply_v3_entry`] to get it.
+    /// Applies any kind of Raft log entry, whereas [`Store::apply`] accepts only the content of a
+    /// `LogEntry::Command`. `term` is the entry's Raft term. The result of a v3 command is
+    /// discarded; call [`Store::apply_v3_entry`] to get it.
     pub(crate) fn apply_entry(
         &mut self,
         entry: &LogEntry,
@@ -227,11 +228,12 @@ impl Store {
         self.applied.contains(id)
     }
 
-    /// Returns whether `command`, which was authorized before it was proposed, is still authorized
-    /// now that it is applied.
+    /// Returns whether `command` is still authorized when it is applied. `check` holds the two
+    /// conditions under which it was authorized before it was proposed:
     ///
-    /// The access rules must be unchanged. A permission can also depend on whether the key is a
-    /// value or a directory, so the key must not have become the kind that `check.absent` forbids.
+    /// - The access rules have the hash `check.rules`.
+    /// - The key is not of the kind in `check.absent` (a value or a directory), which the caller
+    ///   has no permission to change.
     fn still_allows(&self, check: Check, command: &Command) -> bool {
         let node = || command.path().and_then(|path| self.tree.get(path));
         let is_absent = match check.absent {

@@ -26,9 +26,9 @@ impl Store {
         self.update_origin();
     }
 
-    /// Drops all join permits (member IDs reserved for hosts that have yet to join). A one-member
-    /// cluster that starts from this data then does not wait for those hosts. Keeps the record of
-    /// whether the cluster came from etcd 3.
+    /// Drops all join permits, which reserve member IDs for hosts that have yet to join. Called
+    /// when this data is recovered as a one-member cluster, which must not wait for those hosts.
+    /// The result of `is_etcd3` does not change.
     pub(crate) fn drop_permits(&mut self) {
         let is_marked = self.is_etcd3();
         self.permits = Permits::default();
@@ -146,8 +146,9 @@ impl Store {
         }
     }
 
-    /// Marks the cluster as formed once a majority of its initial voters has joined. Applies only
-    /// to a cluster that was started from etcd 3's options or data.
+    /// Marks the cluster as formed once a majority of its initial voters has joined, which lets the
+    /// members serve clients. Applies only to a cluster that was started from etcd 3's options or
+    /// data.
     fn update_origin(&mut self) {
         let is_voter = |id| self.permit(id).is_none() && !self.stays_learner(id);
         let joined = self.members().filter(|member| is_voter(member.id)).count();

@@ -134,8 +134,9 @@ impl Store {
         })
     }
 
-    /// Stores a decision of the rollout coordinator, unless the decision's preconditions no longer
-    /// hold. `term` is the Raft term of the log entry.
+    /// Stores a decision of the rollout coordinator. Refuses an outdated decision, for example if
+    /// the rollout records have changed since it was made, or if it was not made in `term`, the
+    /// Raft term of its log entry.
     ///
     /// The store index advances only if the decision undoes a key change.
     pub(super) fn apply_decision(
@@ -152,8 +153,9 @@ impl Store {
             && self.has_coordinator()
             && decision.update.revision == self.records.revision();
 
-        // Run the automatic undo only after the other checks have passed. Once the undo has changed
-        // keys, the update of the rollout records must not fail.
+        // Check the preconditions before calling `undo_automatically`, which changes keys. If the
+        // decision were refused after that call, the keys would be reverted without the matching
+        // update of the rollout records.
         if is_current
             && has_announcements
             && decision

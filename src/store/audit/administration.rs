@@ -37,8 +37,9 @@ impl AdminAction {
 }
 
 impl Store {
-    /// Returns the administrative action that a log entry is about to perform, if any. Changes of
-    /// v3 permissions are left to [`Store::record_grant`].
+    /// Describes, for the audit log, the administrative action that a Raft log entry is about to
+    /// perform, if any. Ignores changes of v3 permissions, because [`Store::record_grant`] records
+    /// those.
     pub(in crate::store) fn describe_entry(&self, entry: &LogEntry) -> Option<AdminAction> {
         match entry {
             _ if entry.id().is_some_and(|id| self.has_applied(id)) => None,

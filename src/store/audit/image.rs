@@ -41,14 +41,17 @@ impl AuditLog {
             .collect()
     }
 
-    /// Returns whether a snapshot record belongs to the audit log, judging by its first byte. Call
-    /// this only for records that come after the snapshot's v2 events.
+    /// Returns whether a snapshot record belongs to the audit log rather than the v3 keyspace,
+    /// judging by its first byte. Valid only in the part of a snapshot that holds those two kinds
+    /// of record, which follows the v2 events.
     pub(in crate::store) fn has_image_record(record: &[u8]) -> bool {
         matches!(record, [HEAD | RECORD | PROOF, ..])
     }
 
-    /// Reads and validates one record written by [`AuditLog::to_image`]. The header is always
-    /// stored, and other records only if `should_store` is set.
+    /// Reads and validates one snapshot record written by [`AuditLog::to_image`].
+    ///
+    /// `should_store` is false if the snapshot is only being verified. The audit log's header is
+    /// stored even then, because later records are checked against it.
     pub(in crate::store) fn read_image_record(
         &mut self,
         bytes: &[u8],

@@ -165,8 +165,11 @@ impl Store {
         self.list_visible(api, prefix, false, budget)
     }
 
-    /// Returns the non-hidden keys below `prefix`. Each visited key or directory uses one unit of
-    /// `budget`. Returns `None` if the budget runs out.
+    /// Returns the keys below `prefix`, except hidden v2 keys. Includes keys with a TTL or a lease
+    /// only if `includes_temporary` is set.
+    ///
+    /// Each visited key or directory uses one unit of `budget`. Returns `None` if the budget runs
+    /// out.
     pub(super) fn list_visible(
         &self,
         api: Api,

@@ -234,7 +234,8 @@ impl Store {
         record.id
     }
 
-    /// Returns the author to record for a log entry. An entry without a caller is attributed to the member that proposed it.
+    /// Returns the author for a command's audit record. If `author` is missing or has no name, uses
+    /// the member that proposed the command, or `cluster` if that member is unknown.
     pub(super) fn resolve_author(&self, author: Option<&Author>, id: Option<CommandId>) -> Author {
         let now = || Author::of_member(self.read_wall_clock() / 1_000_000_000);
         let mut author = author.map_or_else(now, Author::clone);

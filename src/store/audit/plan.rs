@@ -161,14 +161,13 @@ impl Store {
                 let restored = diff.before.as_ref().map(StoredKey::from_value);
                 match compare(diff.key.clone(), current, restored) {
                     Some(inverse) => keys.push(inverse),
-                    // `compare` treats a key with a TTL or a lease as missing. So the original
-                    // change created this key, and the key has since gained a TTL or a lease.
-                    // Report a conflict instead of removing the key.
+                    // The original change created this key, and the key has since gained a TTL or a
+                    // lease. (`compare` treats a key with either as missing, which is why it found
+                    // nothing to remove.) Report a conflict instead of removing the key.
                     None if diff.before.is_none() => changed.push(diff.key),
-                    // The original change rewrote the key with the same value, just to mark the
-                    // value as having an authenticated author. An undo restores the previous mark
-                    // of each key that it writes, so include this key although its value stays the
-                    // same.
+                    // Include this key although its value stays the same. The original change
+                    // rewrote the key only to mark its value as written by an authenticated user.
+                    // The undo must write the key too, to revert that mark.
                     None if diff.is_rewrite() => keys.push(diff),
                     None => {}
                 }

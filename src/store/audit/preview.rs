@@ -81,8 +81,9 @@ impl Store {
         dropped
     }
 
-    /// Finds the keys in `diffs` whose current value was restored by an undo. Maps each key to the
-    /// name of the `etcdctl apply` file that originally set the value.
+    /// Maps each key in `diffs` whose current value was restored by an undo to the `etcdctl apply`
+    /// file that originally set the value. The caller uses this to flag keys that belong to a
+    /// different file than the one being applied.
     fn find_owners_of_restored_keys(
         &self,
         api: Api,

@@ -20,8 +20,9 @@ use crate::fleet::history::ByteString;
 use crate::store::Store;
 use crate::store::encoding::hash;
 
-/// The keys whose values were written by an authenticated caller, each with the index or revision
-/// of that write. Each keyspace has its own set.
+/// The keys of one keyspace whose values were written by an authenticated caller, each with the
+/// index or revision of that write. Hosts run a hook that is defined in a key only if that key is
+/// in this set.
 #[derive(Clone, Default)]
 pub(super) struct Proofs {
     versions: OrdMap<Bytes, u64>,
@@ -36,8 +37,8 @@ pub(super) struct WrittenKey {
     pub(super) after: Option<StoredKey>,
 }
 
-/// The rule that decides which of the written values are attributed to the caller. It applies to
-/// ordinary writes, not to `apply` or `undo`.
+/// The rule that decides for which values of a write the caller is recorded as the author. It
+/// applies to ordinary writes, not to `etcdctl apply` or `undo`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Authorship {
     /// No value is attributed to the caller. Used for writes that skip access control, such as a
@@ -89,8 +90,9 @@ impl Store {
         self.has_coordinator() && self.access.enabled && *caller != Principal::Anonymous
     }
 
-    /// Lists the keys that `record` is about to change, keeping only those whose current value is
-    /// known to have an authenticated author.
+    /// Lists the keys in `record` whose current value is known to have an authenticated author.
+    /// Call this before changing the keys, so that an undo can mark the restored values as
+    /// authenticated again.
     pub(super) fn list_proven(&self, record: &AuditRecord) -> BTreeSet<ByteString> {
         let keys = record.keys.iter().map(|diff| &diff.key);
         keys.filter(|key| self.has_proven_value(record.api, key))
@@ -164,8 +166,9 @@ impl Store {
         proven_before
     }
 
-    /// Forgets that a key had an authenticated author if the key has since been overwritten or
-    /// deleted. Examines only keys outside the prefixes that the audit log tracks.
+    /// Removes stale entries from `audit.proofs`, which records the keys whose value has an
+    /// authenticated author. An entry is stale if its key has since been overwritten or deleted.
+    /// Skips the keys that the audit log tracks.
     pub(super) fn drop_stale_proofs(&mut self, api: Api) {
         let proofs = self.audit.proofs[api as usize].clone();
 
@@ -184,9 +187,8 @@ impl Store {
 
     /// Returns whether the current access rules forbid anonymous writes to `key`.
     ///
-    /// The store uses this to record whether a value has an authenticated author. The log entry of
-    /// a v2 write does not identify its caller, but if anonymous writes are forbidden, the caller
-    /// must have been authenticated.
+    /// If so, a write to `key` must come from an authenticated caller. The store has to infer this,
+    /// because the Raft log entry of a v2 write does not identify its caller.
     fn excludes_guests(&self, api: Api, key: &ByteString) -> bool {
         if !self.access.enabled {
             return false;

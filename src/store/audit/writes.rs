@@ -243,8 +243,10 @@ impl Store {
         Ok(reply)
     }
 
-    /// Records for each written key whether its value has an authenticated author. Returns an audit
-    /// record of the keys that changed.
+    /// Returns an audit record of the keys in `written` that changed.
+    ///
+    /// Also records whether each key's value has an authenticated author. Hosts run a hook that is
+    /// defined in a key only if its author was authenticated.
     fn settle_write(
         &mut self,
         api: Api,

@@ -53,8 +53,9 @@ pub fn encode_command(command: &Command) -> Bytes {
     Bytes::from(out)
 }
 
-/// Encodes `command` as if wrapped in [`Command::Checked`]. If an idempotency `key` is given, the
-/// command is first wrapped in [`Command::Once`].
+/// Encodes `command` inside a [`Command::Checked`], so that it is applied only if its authorization
+/// still holds. With an idempotency `key`, the nesting is `Checked`, then [`Command::Once`], then
+/// `command`.
 pub(crate) fn encode_checked(check: Check, key: Option<&[u8]>, command: &Command) -> Bytes {
     let mut out = Vec::with_capacity(COMMAND_CAPACITY_BYTES);
     put_checked(&mut out, check, key, command);
@@ -189,9 +190,9 @@ pub(crate) fn is_forwardable(body: &[u8]) -> bool {
         [kind::SET_CLIENT_URLS, fields @ ..] => decode_client_urls(fields).is_ok(),
         [kind::CHANGE_HOSTS, fields @ ..] => decode_host_change(fields).is_ok(),
         [kind::CHANGE_RECORDS, fields @ ..] => decode_record_change(fields).is_ok(),
-        // Accept a rollout decision, although only a leader creates one. A deposed leader may
-        // forward a decision among its other pending writes. That is harmless, because the store
-        // rejects a decision from an earlier Raft term.
+        // Allow a rollout decision to be forwarded, although only a leader creates one. A deposed
+        // leader may forward its pending writes, including decisions, to the new leader. That is
+        // harmless, because the store rejects a decision from an earlier Raft term.
         [kind::STORE_DECISION, fields @ ..] => decode_decision(fields).is_ok(),
         [kind::RENEW_KEYS, fields @ ..] => decode_key_renewals(fields).is_ok(),
         [kind::RENEW_LEASES, fields @ ..] => mvcc::Renewals::decode(fields).is_ok(),

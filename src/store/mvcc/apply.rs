@@ -145,8 +145,8 @@ impl Store {
         }
     }
 
-    /// Returns the revision up to which [`Operation::Maintain`] should compact, if any. Always
-    /// returns `None` from cluster version 4 on, where the leader decides when to compact.
+    /// Returns the revision up to which [`Operation::Maintain`] should compact, if any. Returns
+    /// `None` from cluster version 4 on, because the leader then proposes compactions separately.
     fn automatic_compaction(&self, now: ClusterTime) -> Option<Revision> {
         let keyspace = &self.v3.keyspace;
         if self.version >= ClusterVersion::V4 {

@@ -202,8 +202,9 @@ pub(in crate::store) struct Decoder {
 pub(in crate::store) struct Tally {
     pub(in crate::store) keys: usize,
     pub(in crate::store) leases: usize,
-    /// The keys that were written at the revision `Keyspace::swept`, remembered so that each is
-    /// counted only once. Compaction has freed the history before that revision.
+    /// The keys already counted for a put at revision `Keyspace::swept`, up to which compaction has
+    /// freed the history. The set keeps a key with several puts at that revision from being counted
+    /// twice.
     put_at_sweep: BTreeSet<Bytes>,
 }
 
@@ -212,9 +213,9 @@ impl Tally {
         let is_put = !version.is_tombstone();
         let (is_added, is_removed) = match version.mod_revision.cmp(&swept) {
             Ordering::Less => (true, false),
-            // A key is normally counted at the put that created it (`version == 1`). For a key
-            // written at revision `swept`, compaction may have freed that first put. Count any put
-            // at this revision instead, and use a set to count each key only once.
+            // A key is normally counted at the put that created it (`version == 1`). That put may
+            // be missing here, because compaction has freed the history before revision `swept`. So
+            // count any put at `swept`, but only once per key.
             Ordering::Equal if is_put => (self.put_at_sweep.insert(version.key.clone()), false),
             Ordering::Equal => (false, self.put_at_sweep.remove(&version.key)),
             Ordering::Greater => (version.version == 1, !is_put),

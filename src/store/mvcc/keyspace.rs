@@ -176,8 +176,9 @@ impl Versions {
 
         let past = self.past.get(key)?;
         // Find the last version at or before `revision`. A key can have several versions in one
-        // revision, and a plain binary search could stop at any of them. The tie-breakers 0 and 1
-        // make those versions compare as less, so the search ends just after the last one.
+        // revision, and a plain binary search could stop at any of them. Compare `(mod_revision,
+        // 0)` with `(revision, 1)`, which are never equal, so that the search ends just after the
+        // last such version.
         let (Ok(after) | Err(after)) =
             past.binary_search_by(|version| (version.mod_revision, 0).cmp(&(revision, 1)));
         past.get(after.checked_sub(1)?)
@@ -289,8 +290,9 @@ impl Keyspace {
         self.swept >= revision
     }
 
-    /// Returns how many full batches [`Keyspace::sweep`] would need for the changes after
-    /// `revision`. Sweeping frees the key versions that compaction has made obsolete.
+    /// Returns the number of changes after `revision`, in whole batches of `SWEEP_CHANGES`.
+    /// [`Keyspace::sweep`] frees compacted key versions one batch at a time, so this is the number
+    /// of sweeps needed to keep pace with those changes.
     pub(crate) fn count_sweep_steps(&self, revision: Revision) -> usize {
         let later = self.changes.range(revision + 1..);
         later.map(|(_, changes)| changes.len()).sum::<usize>() / SWEEP_CHANGES
@@ -482,7 +484,8 @@ impl Keyspace {
             .filter(|version| version.mod_revision < self.swept)
     }
 
-    /// Returns a hash of the versions from the last compaction up to `revision`. It takes time in proportion to the history.
+    /// Returns a hash of the v3 key versions from the last compaction up to `revision`. The cost is
+    /// proportional to the length of the history.
     ///
     /// # Errors
     ///

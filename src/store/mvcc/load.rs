@@ -83,8 +83,8 @@ impl Store {
     /// `compacted` is the revision up to which etcd had compacted. It is updated if the operation
     /// is a compaction.
     ///
-    /// Reads are checked against `compacted`, even if this store has compacted further. A read in a
-    /// transaction therefore fails only if it also failed in etcd.
+    /// A transaction fails if it reads a compacted revision. To get the same outcome as etcd, reads
+    /// are checked against `compacted`, even if this store has compacted further.
     pub(crate) fn replay_v3(&mut self, operation: &Operation, compacted: &mut Revision) {
         let store_compacted = std::mem::replace(&mut self.v3.keyspace.compacted, *compacted);
         // Ignore the result, because no client waits for a replayed operation.

@@ -71,8 +71,10 @@ impl Store {
         is_renewable.then_some(key.lease)
     }
 
-    /// Renews the lease that a key is attached to. Returns the lease's TTL, or `None` if it was not renewed. `term` is
-    /// the Raft term of the log entry.
+    /// Renews the lease of `renewal.key`. Returns the lease's TTL, or `None` if it was not renewed.
+    ///
+    /// `term` is the Raft term of the entry being applied. It is needed because lease TTLs restart
+    /// after an election.
     pub(in crate::store) fn renew_lease_of_key(
         &mut self,
         caller: &Principal,

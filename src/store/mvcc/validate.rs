@@ -26,8 +26,11 @@ struct Writes<'a> {
 }
 
 impl Op {
-    /// Validates the operation with etcd's checks, in etcd's order. `ops_max` limits both the comparisons and the operations
-    /// per branch. A nested transaction gets the part of the limit that its parent has not used.
+    /// Validates the operation with etcd's checks, in etcd's order.
+    ///
+    /// `ops_max` limits the length of each list in a transaction: `compare`, `success` and
+    /// `failure`. For a nested transaction, the limit is reduced by the length of its parent's
+    /// longest list.
     pub(crate) fn validate(&self, ops_max: usize) -> Result<(), Error> {
         let mut budget = Budget {
             ops: total_ops_max(ops_max),

@@ -16,9 +16,8 @@ const SCAN_CHANGES: usize = 1000;
 /// Soft limit on the bytes of events in one watch response. The response ends at the next revision boundary.
 const RESPONSE_BYTES: usize = 256 << 10;
 
-/// The fixed amount that one binary search counts towards the work limit `SCAN_CHANGES`, in
-/// addition to the changes that it finds. A watch uses such a search to find its keys in a block of
-/// history without examining every change.
+/// The cost of one binary search for a watch's keys in a block of history, expressed as a number of
+/// examined changes. This cost and the changes found both count towards the limit `SCAN_CHANGES`.
 const SEARCH_CHANGES: usize = 20;
 
 /// The parameters with which a client creates a v3 watch, corresponding to etcd's
@@ -78,8 +77,8 @@ pub struct WatchStream {
     next_id: WatchId,
     /// The revision of the pending progress request. Later events are held back until the progress notification is sent.
     progress: Option<Revision>,
-    /// The number of watches that have reached the revision in `progress`, and are paused until the
-    /// notification is sent. They are the last entries of `behind`.
+    /// The number of watches that have caught up to the revision in `progress`, and are paused
+    /// until the client is sent its progress notification. They are the last entries of `behind`.
     waiting: usize,
 }
 
@@ -162,10 +161,9 @@ impl WatchStream {
         self.watches.insert(id, watch);
 
         if self.progress.is_some() {
-            // The client has requested a progress notification that has not been sent yet. Make it
-            // report the current revision. A client that reconnects resumes all its watches from
-            // the reported revision, so an older one would replay events from before this watch was
-            // created.
+            // Make the pending progress notification report the current revision. A client that
+            // reconnects resumes all its watches from the reported revision. With an older
+            // revision, the new watch would then get events from before its creation.
             self.request_progress(latest);
         }
         Ok(id)
@@ -230,8 +228,8 @@ impl WatchStream {
             self.waiting = 0;
             let revision = self.progress.take()?;
             // Send no progress notification if any watch starts at a future revision. After a
-            // reconnect, the client would resume that watch from the notified revision, which is
-            // too early.
+            // reconnect, the client would resume that watch from `revision`, and get events from
+            // before the start that it asked for.
             let has_begun = |watch: &Watch| watch.spec.start <= revision + 1;
             return (self.watches.values().all(has_begun)).then_some(Notice::Progress(revision));
         }
@@ -327,8 +325,9 @@ impl Watch {
     }
 
     fn add_event(&self, keyspace: &Keyspace, kv: &Arc<KeyValue>, step: &mut Step) {
-        // Omit the previous version if it was compacted before this watch was created, even if it
-        // is still in memory. The event must not depend on how soon compacted versions are freed.
+        // Omit the key's previous version if it was compacted before this watch was created. That
+        // version may still be in memory, because compacted versions are freed gradually, but the
+        // event must not depend on that timing.
         let has_previous = self.spec.prev_kv && kv.version != 1 && kv.mod_revision > self.compacted;
         let previous = has_previous.then(|| keyspace.versions.get_at(&kv.key, kv.mod_revision - 1));
         let previous = previous.flatten().cloned();

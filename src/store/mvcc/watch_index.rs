@@ -18,9 +18,9 @@ const RETAINED_FOR: Duration = Duration::from_secs(5);
 /// retained for stalled streams.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// The factor that limits the linear search for the watches that match a batch of changes. The
-/// search may make `TESTS_MAX * (watches + changes so far)` comparisons. Beyond that, the remaining
-/// changes are sorted and matched by binary search.
+/// The comparison budget per watch and per change, when a batch of changes is matched against the
+/// watches. Matching starts with a linear search. After `TESTS_MAX * (watches + changes so far)`
+/// comparisons, it sorts the remaining changes and switches to binary search.
 const TESTS_MAX: usize = 8;
 
 /// The id of a watch within its stream.
@@ -86,8 +86,8 @@ impl Marks {
 }
 
 impl WatchIndex {
-    /// Marks the watches that have new changes to read, and wakes their streams. Wakes all streams
-    /// if the access rules changed.
+    /// Marks the watches that have new changes to read, and wakes their streams. If the access
+    /// rules have changed, wakes all streams, so that they recheck their clients' permissions.
     pub(crate) fn advance(&self, store: &Store) {
         let mut index = self.lock_at(store.keyspace());
         if std::mem::replace(&mut index.rules, store.access_hash()) != store.access_hash() {
@@ -95,12 +95,11 @@ impl WatchIndex {
         }
     }
 
-    /// Keeps a snapshot of `latest`, so that watch streams can still read the compacted changes
-    /// that are about to be freed. A stream does not get the snapshot if its client has left a
-    /// response unread for `STALLED_AFTER`.
+    /// Keeps a copy of the keyspace `latest` before its compacted changes are freed, so that watch
+    /// streams can still deliver them. Without the copy, streams would miss changes that a lagging
+    /// member applies and compacts in one batch.
     ///
-    /// A member that is catching up can apply changes and compact them in one batch. Without the
-    /// snapshot, its streams would miss those changes.
+    /// A stream does not get the copy if its client has left a response unread for `STALLED_AFTER`.
     pub(crate) fn retain_before_sweep(&self, latest: &Keyspace) {
         if latest.is_swept_to(latest.compacted) {
             return;
@@ -131,8 +130,9 @@ impl WatchIndex {
     /// Returns the expired snapshots for the caller to drop, because freeing them can be slow.
     pub(crate) fn tick(&self, now: Duration) -> Vec<Arc<Keyspace>> {
         let mut index = self.lock();
-        // Use the previous tick's time instead of `now`. After a long pause of this process, the
-        // watches then get one more tick to read the snapshots before they expire.
+        // Measure the age of the `retained` snapshots at the previous tick instead of at `now`.
+        // After a long pause of this process, lagging watches then get one more tick to read
+        // compacted changes from those snapshots.
         let before = std::mem::replace(&mut index.now, now);
         let expired = (index.retained).extract_if(.., |(_, since)| before >= *since + RETAINED_FOR);
         expired.map(|(keyspace, _)| keyspace).collect()
@@ -144,8 +144,8 @@ impl WatchIndex {
         (index.streams.len(), index.watches)
     }
 
-    /// Locks the watch index, and marks the watches whose keys have changed since the index was
-    /// last updated. `keyspace` must be this member's current keyspace.
+    /// Locks the watch index and brings it up to date with `keyspace`, which wakes the watches
+    /// whose keys have changed. `keyspace` must be this member's current keyspace.
     pub(super) fn lock_at(&self, keyspace: &Keyspace) -> MutexGuard<'_, Index> {
         let mut index = self.lock();
         let first = std::mem::replace(&mut index.revision, keyspace.revision) + 1;
@@ -161,8 +161,9 @@ impl WatchIndex {
 }
 
 impl Index {
-    /// Wakes the watches affected by changes at revision `first` or later. For each watch, records
-    /// the revision from which it must read. Returns the number of key ranges tested.
+    /// Wakes the watches whose keys have changed at revision `first` or later, and records the
+    /// revision from which each must read. Returns the number of key range comparisons, which only
+    /// tests use.
     fn mark_from(&mut self, first: Revision, keyspace: &Keyspace) -> usize {
         let mut mark = |group: &mut Group, revision| {
             if std::mem::replace(&mut group.marked_up_to, keyspace.revision) == keyspace.revision {
@@ -234,6 +235,9 @@ impl Index {
 
     /// Returns the watches of `stream` that got new changes since the last call, each with its
     /// first unread revision. Also registers `waker` to be woken at the next such change.
+    ///
+    /// `has_backlog` says whether the stream still has earlier changes to process. It is used to
+    /// detect a stalled stream.
     pub(super) fn take(
         &mut self,
         stream: StreamId,
@@ -249,8 +253,9 @@ impl Index {
         std::mem::take(&mut marks.first_unseen)
     }
 
-    /// Returns a pre-compaction copy of the keyspace that still contains the changes of `revision`,
-    /// if one was kept for `stream`.
+    /// Returns a copy of the keyspace from which a lagging watch on `stream` can read the changes
+    /// of `revision`, although they have been compacted. Returns `None` if no copy with that
+    /// revision was kept for the stream.
     pub(super) fn find_retained(
         &self,
         stream: StreamId,

@@ -5,7 +5,8 @@ use imbl::OrdMap;
 use crate::cluster::MemberId;
 use crate::store::CommandId;
 
-/// The maximum number of ranges of applied sequence numbers that are stored per member.
+/// The maximum number of sequence number ranges per member. The ranges record which of the member's
+/// commands were applied, so that none is applied twice.
 ///
 /// Above the limit, the two oldest ranges are merged, so the numbers between them count as applied
 /// too. If a command with one of those numbers arrives later, it is dropped as a duplicate.

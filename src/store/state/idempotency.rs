@@ -99,15 +99,17 @@ impl IdempotencyCache {
         self.cache(request, hash);
     }
 
-    /// Returns whether `request` can be appended to the cache without duplicating an idempotency
-    /// key or breaking the chronological order of its queue.
+    /// Returns whether `request`, which was read from a snapshot, may be cached next. Its
+    /// idempotency key must not be cached yet, and it must not be older than the last request in
+    /// its queue.
     pub(crate) fn is_next(&self, request: &AnsweredRequest) -> bool {
         let last = self.queues[self.queue_of(request)].by_age.back();
         last.is_none_or(|(last, _)| last.time <= request.time) && self.find(&request.key).is_none()
     }
 
-    /// Caches a response in one of two queues, depending on its size. If that queue exceeds its
-    /// limit, evicts the oldest responses in it, but never the new one.
+    /// Caches a response. From cluster version 2 on, large responses have their own queue, so that
+    /// they cannot evict ordinary ones. If a queue exceeds its limit, evicts its oldest responses,
+    /// but never the new one.
     pub(crate) fn cache(&mut self, request: AnsweredRequest, hash: u64) {
         let number = self.queue_of(&request);
         let (count_max, bytes_max) = match self.receipts {

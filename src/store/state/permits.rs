@@ -17,9 +17,9 @@ pub(crate) enum Origin {
     Etcd3Forming,
     /// The cluster was formed with etcd 3's configuration options, or from etcd 3's data.
     Etcd3,
-    /// The cluster was formed from etcd 3's options or data, by a majority of its initial voters
-    /// but not all of them. In this state, the entries for voters in `Permits::by_id` show which
-    /// initial voters are still missing, if any.
+    /// The cluster was formed from etcd 3's options or data, and began serving when only a majority
+    /// of its initial voters had joined. Each initial voter that is still missing has a permit in
+    /// `Permits::by_id`.
     Etcd3Incomplete,
 }
 

@@ -1,5 +1,6 @@
-//! Remembers which idempotency keys have been used, with one fixed-size *receipt* per key. Receipts
-//! expire after a fixed time, and are never evicted early.
+//! Remembers which idempotency keys have been used, so that a retried request is not applied twice.
+//! Each key has one fixed-size record, called a *receipt*. Receipts expire after a fixed time, and
+//! are never evicted early.
 
 use std::time::Duration;
 

@@ -27,8 +27,9 @@ pub(crate) fn reserved_path(command: &Command) -> Option<&Path> {
     find_changed(command, is_reserved)
 }
 
-/// Returns a key that `command` would change in [`WITHDRAWN`], the internal directory for waiting
-/// and abandoned v3 lock requests. The directory itself counts too.
+/// Returns the first key at or below [`WITHDRAWN`] that `command` would change, so that the caller
+/// can refuse the write. That directory is reserved for records of waiting and abandoned v3 lock
+/// requests.
 pub(crate) fn withdrawn_path(command: &Command) -> Option<&Path> {
     find_changed(command, |path, _| is_at_or_below(path.text(), WITHDRAWN))
 }

@@ -141,8 +141,9 @@ impl Translation {
         } else if let Some((name, _)) = rest.strip_prefix('$').and_then(|rest| rest.split_once('='))
         {
             // Record each variable that is reassigned (`$x = ...`), because Jinja needs a namespace
-            // object to keep an assignment beyond a loop. A declaration (`$x := ...`) also gets
-            // here. That is harmless, because it records `x :`, which names no variable.
+            // object to keep an assignment beyond a loop. Splitting at `=` also matches a
+            // declaration (`$x := ...`). That is harmless, because the recorded name `x :` matches
+            // no variable.
             self.mutable.insert(name.trim().to_owned());
         }
     }
@@ -381,12 +382,12 @@ impl Translation {
         }
     }
 
-    /// Marks the variable that holds `list` as unusable, after the template has sorted or reversed
-    /// the list. confd reorders the list in place but the Jinja translation does not, so a later
-    /// read would give a different result.
+    /// Forbids later reads of the variable `list`, which the confd template has just sorted or
+    /// reversed. confd reorders the list in place but the Jinja translation does not, so those
+    /// reads would give different results.
     ///
-    /// Returns `false` if marking cannot catch every later read, such as one in the next loop
-    /// iteration. The caller must then refuse to translate the call.
+    /// Returns false if the list might still be read unnoticed, for example in the next loop
+    /// iteration. The caller must then refuse to translate the sort or reversal.
     fn invalidate_list(&mut self, list: &Expression) -> bool {
         let Expression::Variable(name) = list else {
             return matches!(list, Expression::Call(..));

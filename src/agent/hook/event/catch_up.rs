@@ -35,8 +35,9 @@ pub(super) struct CatchUp {
     /// `listing`. Their keys are skipped when changes are derived from `listing`, so that no change
     /// is reported twice.
     pub(super) events: Vec<Item>,
-    /// Whether `listing.exempt` is known to include every v3 key for which the hook has already
-    /// handled a change newer than the listing.
+    /// Whether `listing.exempt`, the set of keys to skip, is known to include every v3 key for
+    /// which the hook has already handled a newer value than the listed one. If false, the newer
+    /// changes must run again, so that the command sees the newest values last.
     pub(super) exempts_ahead: bool,
 }
 
@@ -84,12 +85,13 @@ pub(super) async fn read(
                             listing.exempt.extend(keys?);
                             exempts_ahead = true;
                         }
-                        // The replay of the history has timed out, which happens if an expected
-                        // event is no longer readable. Use the ledger instead to find the keys that
-                        // the hook has handled at a revision newer than the listing.
+                        // `read_keys_ahead` has timed out, which happens if an event that it waits
+                        // for is no longer readable. Ask the ledger instead for the keys that the
+                        // hook has handled at a revision newer than the listing.
                         //
-                        // Exempt those keys, so that the command never runs with the listing's
-                        // older values. The command may still run again for their newer changes.
+                        // Add those keys to `listing.exempt`, so that the hook's command never runs
+                        // with their older values from the listing. The command may still be
+                        // repeated for their newer changes.
                         Err(_) => {
                             let known = ledger.known().iter();
                             let later = known.filter(|(_, version)| version.index > revision);
@@ -122,9 +124,9 @@ pub(super) async fn read(
     }))
 }
 
-/// Returns the v3 keys for which the hook has already handled a change newer than the revision
-/// `reached`. The caller skips these keys in its listing of that revision, so that the command does
-/// not run with outdated values.
+/// Returns the v3 keys for which the hook has already handled a change newer than `reached`, the
+/// revision at which the caller has listed the keys. The caller must skip them, or the hook's
+/// command would run with outdated values.
 ///
 /// Finds the keys by replaying the event history, because `ledger` does not record the names of
 /// deleted keys.
@@ -170,12 +172,12 @@ pub(super) async fn audit(
         return Ok(listing);
     }
 
-    // `pending` holds the keys that the hook knows, but that are gone from the listing. Use the
-    // history to find those that were deleted after index `handled`. Do not report those deletions
-    // as missed, because the watch may still deliver them.
+    // `pending` holds the keys that the hook knows, but that have since been deleted. The watch may
+    // still deliver deletions after index `handled`. Find those in the history, and add their keys
+    // to `listing.exempt`, so that they are not reported as missed.
     //
-    // If the history is unreadable, report none of the deletions as missed. Nothing is lost,
-    // because the watch then fails too, and the hook rereads all keys.
+    // If the history is unreadable, exempt all of `pending`. No deletion is lost, because the watch
+    // then fails too, and the hook rereads all keys.
     if subject.api == Api::V3 {
         if let Ok(range) = v3::read(client, subject, handled).await
             && range.coverage == listing.coverage

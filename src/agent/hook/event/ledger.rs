@@ -162,9 +162,11 @@ impl Ledger {
         matches!((self.cluster(), cluster), (Some(recorded), Some(current)) if recorded != current)
     }
 
-    /// Resets the hook's progress to index 0, because the store is new or was replaced. All known
-    /// keys except those in `kept` will then count as changed. Call this only while no change is
-    /// pending.
+    /// Resets the hook's progress to index 0, because the store is new or was replaced. `kept`
+    /// holds the keys that are the same in the new store. All other known keys will count as
+    /// changed.
+    ///
+    /// Call this only while no change is pending.
     pub(crate) fn move_to(&mut self, cluster: Option<String>, kept: KnownKeys) {
         self.restart_at(0);
         self.cluster = cluster;
@@ -174,8 +176,9 @@ impl Ledger {
         self.known.extend(kept);
     }
 
-    /// Returns whether some recorded keys may come from a cluster that has since been replaced. If
-    /// so, the caller must list the keys to learn which of them still exist.
+    /// Returns whether some recorded keys may come from a cluster that has since been replaced.
+    /// Index 0 indicates this, because `move_to` resets the indices after a replacement. The caller
+    /// must then list the keys to learn which of them still exist.
     pub(crate) fn has_keys_of_another(&self) -> bool {
         self.handled == 0 || self.known.values().any(|version| version.index == 0)
     }
@@ -318,9 +321,9 @@ impl Ledger {
 
         let (parent, _) = key.rsplit_once('/')?;
         let is_watched = !parent.is_empty() && parent.len() >= watched.trim_end_matches('/').len();
-        // Record the parent as existing only if a watch event reported the removal, as `prev_node`
-        // shows. If the removal was instead detected by listing the keys, the parent directory may
-        // be gone too.
+        // Record the parent as existing only if the removal comes from a watch event, in which case
+        // `prev_node` is set. If the removal was instead detected by listing the keys, the parent
+        // directory may be gone too.
         let is_unknown =
             is_watched && change.event.prev_node.is_some() && !self.known.contains_key(parent);
         is_unknown

@@ -177,9 +177,9 @@ impl Listing {
                 .any(|(end, _)| removed.contains(&key[..end]))
         };
 
-        // Also exclude the directories created at or after index `since`. `changed` may lack them,
-        // because there is no event for a directory that is created automatically as a new key's
-        // parent.
+        // Add the directories created at or after index `since` to `exempt`, so that they are not
+        // reported as missed changes. `changed` may lack them, because v2 creates a new key's
+        // parent directories without an event.
         let nodes = self.nodes.values().map(|listed| &listed.node);
         let created = nodes.filter(|node| node.dir && node.modified_index >= since);
         self.exempt.extend(created.map(|node| node.key.clone()));
@@ -220,8 +220,9 @@ impl Listing {
     /// permission. Finds them by comparing this listing with `known`, the key versions that the
     /// hook has handled.
     ///
-    /// A listing does not show when a key was deleted. Keys that were deleted after `handled` must
-    /// therefore already be in `self.exempt`, or their deletions would be reported as missed.
+    /// The caller must first add the keys that were deleted after `handled` to `self.exempt`, the
+    /// set of keys to skip. A listing does not show when a key was deleted, so those deletions
+    /// would otherwise count as missed.
     pub(crate) fn missed(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
         let mut items = self.changes(known, Selection::Changed);
         items.retain(|item| {
@@ -240,14 +241,16 @@ impl Listing {
         items
     }
 
-    /// Returns a synthetic `get` event for each key that has not changed since index `handled`.
-    /// Changed keys are left out, because the watch reports them.
+    /// Returns a synthetic `get` event for each key that has not changed since index `handled`. A
+    /// hook with `initial` uses these events to run its command for existing keys at start. Changed
+    /// keys are left out, because the watch reports them.
     pub(super) fn unchanged(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
         let mut items = self.changes(&KnownKeys::new(), Selection::All);
         items.retain(|item| {
             let node = &item.change.event.node;
-            // Also treat a key with a TTL as unchanged if only its index differs. A TTL refresh
-            // raises the key's index, but produces no watch event.
+            // If a key has a TTL and still has its known value, treat it as unchanged even if its
+            // index is higher. A TTL refresh raises the index without a watch event, so the watch
+            // would not report the key.
             let is_known = |known: &Version| {
                 known.index == node.modified_index
                     || node.ttl.is_some() && known.digest == self.digest(node)

@@ -65,8 +65,9 @@ impl Saver {
         self.is_off() || !has_pending_write
     }
 
-    /// Buffers `lines` for the next write to the state file. Once they are on disk, `key` appears
-    /// in the result of [`Saver::saved`].
+    /// Buffers `lines` for the next write to the state file. If they record a handled change, `key`
+    /// is the changed key. [`Saver::saved`] returns that key once the lines are on disk, so that
+    /// the key's next change can run.
     pub(crate) fn add(&mut self, lines: &str, key: Option<String>) {
         if !self.is_off() {
             self.lines.push_str(lines);

@@ -14,8 +14,9 @@ use crate::host::extended_attributes::ExtendedAttributes;
 /// The default mode of an output file when there is no old file to inherit a mode from.
 pub(super) const NEW_FILE_MODE: u32 = 0o644;
 
-/// The mode bits that are copied from a link's target. The target is untrusted, so the mask drops setuid, setgid,
-/// the sticky bit, and write access for group and others.
+/// The mode bits that an output file inherits from the target of the symbolic link that it
+/// replaces. The target is untrusted, so the mask drops setuid, setgid, the sticky bit, and write
+/// access for group and others.
 const INHERITED: u32 = 0o755;
 
 const GROUP: u32 = 0o070;
@@ -82,8 +83,10 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         return Ok((attributes, Some(acl)));
     }
 
-    // The new file cannot have the target's owner, or lies outside a private directory that
-    // protects the target. Drop the target's ACL and narrow its mode, so that nobody gains access.
+    // Copying the permissions of the link's target could give more users access. Either this
+    // process cannot give the new file the same owner, or the target is protected by private
+    // directories (`barriers`) that do not contain the new file. So omit the ACL, and narrow the
+    // mode.
     //
     // If the target has an ACL, give access only to the owner. The target's group bits then hold
     // the ACL mask, which may allow more than the group itself was granted.
@@ -102,8 +105,9 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         }
     }
     if !can_keep_owner {
-        // The new file may get a different group than the link's target has. Set both the "group"
-        // and "other" permission bits to their intersection, so that nobody gains access.
+        // The file that replaces the symlink may belong to a different group than the link's
+        // target. Give "group" and "other" only the permissions that both had, so that nobody gains
+        // access.
         let shared = attributes.mode & (attributes.mode >> 3) & OTHERS;
         attributes =
             Attributes::from_mode(attributes.mode & !(GROUP | OTHERS) | (shared << 3) | shared);
@@ -120,12 +124,12 @@ fn resolve(target: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Lists the ancestors of a symlink's `target` that lack execute permission for others. The file
-/// that replaces the symlink loses the protection of these directories, so the caller restricts its
-/// mode instead.
+/// Lists the ancestors of a symlink's `target` that other users may not enter (no `o+x`). These
+/// directories protect the target, but not the output file that will replace the symlink. The
+/// caller makes up for that by restricting the output file's mode.
 ///
-/// Skips `directory`, which contains the symlink, and its ancestors, because they protect the new
-/// file too.
+/// Skips `directory`, which contains the symlink, and its ancestors, because they protect the
+/// output file too.
 fn list_private_ancestors(target: &Path, directory: &Path) -> io::Result<Vec<Metadata>> {
     let mut barriers = Vec::new();
     for ancestor in target

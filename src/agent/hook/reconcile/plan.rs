@@ -38,14 +38,16 @@ pub(crate) struct StatePlan {
     pub(crate) subject: Subject,
     /// The watched key that identifies the hook's rollout. It is normally `subject`.
     ///
-    /// An edit of the hook's definition can change `subject`, but must still be applied in the
-    /// existing rollout. So if `previous` has `rollout`, this is the `subject` of `previous`.
+    /// An edit of the hook's definition can change `subject`, but the edit itself must be applied
+    /// in the old rollout. So if the version before the edit (`previous`) sets `rollout`, this is
+    /// `previous.subject`.
     pub(super) rollout_subject: Subject,
-    /// The plan of the last successful hook version. Set only if the hook is defined in a key, and
-    /// that definition has changed since.
+    /// The plan for the last definition of this hook that succeeded, kept for a rollback. Set only
+    /// if the hook is defined in a key, and its definition has changed since that success.
     pub(super) previous: Option<Arc<StatePlan>>,
-    /// Whether the hook was started by a change to the key that stores its definition. All hosts
-    /// see that change at once, so even the hook's first run must wait for a rollout turn.
+    /// Whether this hook was started because the key that defines it changed. All hosts then start
+    /// the hook at once, so its first run must wait for a rollout turn, which a new hook may
+    /// otherwise skip.
     pub(in crate::agent::hook) is_from_change: bool,
     /// The watched keys other than `subject`, sorted.
     pub(super) more_keys: Vec<String>,
@@ -69,8 +71,8 @@ pub(crate) struct StatePlan {
     /// The environment variables that templates can read with `env()`.
     pub(super) variables: Variables,
     pub(super) host: HostVariable,
-    /// The cached results of checking whether sorting a template's mappings changes its output. The
-    /// check is costly, because it renders the template a second time.
+    /// A cache of whether sorting mappings by key changes a template's output, in which case the
+    /// hook prints a warning. Finding that out takes a second rendering.
     pub(super) order_verdicts: Arc<Mutex<OrderVerdicts>>,
 }
 
@@ -154,9 +156,9 @@ impl StatePlan {
         self.verify.is_some() || self.rolls_back || self.at_once.is_some()
     }
 
-    /// Returns whether this hook is a *follower*, such as a load balancer's hook. After an
-    /// announcer writes or removes its key, it waits for the followers of that key to apply the
-    /// change.
+    /// Returns whether this hook is a *follower*: a hook that announcers wait for, such as a load
+    /// balancer's. After writing or removing its key, an announcer waits until the followers that
+    /// watch the key have applied that change.
     pub(crate) fn is_follower(&self) -> bool {
         self.at_once.is_none() && self.hook.turn.may_follow
     }
@@ -309,8 +311,9 @@ impl StatePlan {
         }
     }
 
-    /// Returns file metadata for detecting changes. The output files come first, followed by the
-    /// hook's source files and the marker files of `hook retry` and `hook accept`.
+    /// Returns the metadata of the hook's files, which callers compare with an earlier result to
+    /// detect changes. Lists the output files first. The rest are the hook's source files, and the
+    /// files through which `etcdctl hook retry` and `hook accept` signal the hook.
     pub(super) fn signature(&self) -> Signature {
         let templates = self.files.iter().filter_map(|file| match &file.text {
             // Resolve a symlinked template, so that an edit of the link's target is detected.

@@ -65,8 +65,9 @@ struct Run {
     guard: JoinSet<u8>,
     /// The channel that passes the latest rendered files to the `guard` task, which applies them.
     targets: watch::Sender<Option<Prepared>>,
-    /// The number of the latest request to reread the hook file and the keys. Commands such as
-    /// `rollout wait` make these requests, and the `guard` task receives them from the cluster.
+    /// The number of the latest request to reread the hook file and the keys, as made by `etcdctl
+    /// rollout wait`, for example. The `guard` task receives the number from the cluster, and sets
+    /// it here to trigger the reread.
     probe: watch::Sender<u64>,
 }
 
@@ -212,8 +213,9 @@ impl Run {
 
         loop {
             // Postpone rendering while the hook is applying a change (`own_writes` is `None`),
-            // because the keys may change again before its command ends. This does not apply to a
-            // hook with `verify`, rollback or `rollout` (`is_guarded`).
+            // because the keys may change again before its command ends. A hook with `verify`,
+            // rollback or `rollout` (`is_guarded`) keeps rendering, because newer files can
+            // supersede the change in progress.
             let is_wanted = self.plan.is_guarded() || own_writes.borrow().is_some();
             let is_idle = !is_stopping && self.work.is_empty() && is_wanted;
             if is_idle && self.schedule.begin(Instant::now()) {
@@ -353,11 +355,11 @@ impl Run {
                 self.notify
                     .update(name, |status| status.is_outdated = prepared.is_outdated);
 
-                // Discard files that were rendered from an outdated hook definition.
+                // Discard `prepared` if it was rendered from an outdated hook definition.
                 //
-                // Keep the result if `hold` is set, which means that the hook must pause because
-                // its keys are missing. The task that applies the files learns of the pause from
-                // this result. While paused, that task applies no changes, and only restores lost
+                // Make an exception if `prepared.hold` is set, because that field tells the task
+                // that applies the files to pause while the hook's keys are missing. The outdated
+                // files do no harm then: a paused task applies no changes, and only restores lost
                 // files.
                 if prepared.is_outdated && prepared.hold.is_none() {
                     self.schedule.succeed();
@@ -484,13 +486,15 @@ impl Run {
         });
     }
 
-    /// Corrects the index that the hook reports as applied. That index can be too high if the watch
-    /// has restarted after a restore from backup. It can be too low if a watch event was skipped
-    /// because the keys had just been reread.
+    /// Corrects the index that the hook reports as applied, in two cases:
+    ///
+    /// - The index is too low, because the watch skipped an event whose change the hook had already
+    ///   seen by rereading the keys.
+    /// - The index is too high, because a restore from backup has lowered the store's index.
     fn correct_confirmation(&mut self, state: &FeedState) {
-        // The watch skips an event if a reread of the keys has already picked up its change. Render
-        // again after such a skip, so that the hook reports the event's index as applied. An
-        // announcer may be waiting for that index, even if the announcer's write changed no value.
+        // Render again if the watch has skipped an event (`overtaken`), so that the hook reports
+        // the event's index as applied. An announcer may be waiting for that report, even if its
+        // write changed no value.
         let rendered = self.targets.borrow().as_ref().map(|last| last.index);
         if state.overtaken != self.seen.overtaken && rendered < Some(state.overtaken) {
             self.schedule.mark_changed(Instant::now());

@@ -110,8 +110,8 @@ impl Schedule {
         self.failed = None;
     }
 
-    /// Records that rendering failed. Returns the number of consecutive failures with the same
-    /// `digest`, and the delay before the retry.
+    /// Records that rendering failed. `digest` identifies the error. Returns the number of
+    /// consecutive failures with that error, and the delay before the retry.
     pub(super) fn fail(&mut self, digest: &str, now: Instant) -> (u32, Duration) {
         let before = self.failed.take().filter(|failed| failed.digest == digest);
         let tries = before.map_or(0, |failed| failed.tries).saturating_add(1);

@@ -127,12 +127,12 @@ impl StatePlan {
         self.previous = Some(Arc::new(previous));
     }
 
-    /// Returns whether the hook must restart to drop the settings that it inherited from its
-    /// previous definition.
+    /// Returns whether the hook must restart to drop the rollout and rollback settings that it
+    /// inherited from its previous definition.
     ///
-    /// An edited definition inherits the rollout and rollback settings, so that even an edit that
-    /// removes them is applied in turns and can be rolled back. They are no longer needed once the
-    /// new definition has succeeded on this host.
+    /// The settings are inherited so that even an edit that removes them is applied in turns and
+    /// can be rolled back. They are needed only until the edited definition has succeeded on this
+    /// host.
     pub(super) fn has_finished_transition(&self, record: &RenderRecord) -> bool {
         let has_inherited = self.at_once != self.hook.at_once
             || self.rolls_back != self.hook.rolls_back
@@ -154,8 +154,9 @@ impl StatePlan {
         }
     }
 
-    /// Returns the plan for a rollback.
-    /// It has the current output paths, but the commands of the last successful hook version.
+    /// Returns the settings to use for a rollback. If the hook's definition was edited, the command
+    /// and `verify` come from the last definition that succeeded. The output paths always come from
+    /// the current definition.
     pub(super) fn for_rollback(self: &Arc<Self>, record: &RenderRecord) -> Arc<Self> {
         let Some(previous) = self.find_previous(record) else {
             return Arc::clone(self);
@@ -180,9 +181,9 @@ impl StatePlan {
         match record.hook.as_ref().map(|passed| passed.parse()) {
             Some(Ok(passed)) => compare(&passed, &self.hook),
             Some(Err(_)) => UntriedSteps::Command,
-            // If no version of the hook has succeeded yet, require its checks but not its command.
-            // A new hook whose files are already up to date then does not restart the running
-            // service.
+            // If no version of the hook has succeeded yet, force only its checks to run. Forcing
+            // the command too would restart the running service, even if the files are already up
+            // to date.
             None if has_checks(&self.hook) => UntriedSteps::Checks,
             None => UntriedSteps::None,
         }

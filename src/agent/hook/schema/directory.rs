@@ -129,8 +129,8 @@ impl HookDirectory {
 
     /// Returns whether `directory` has a file for the named hook, valid or not.
     pub(crate) fn has_file(directory: &Path, name: &str) -> bool {
-        // If the directory is unreadable, assume that the file exists. Otherwise a hook that has
-        // crashed would look as if it had been removed.
+        // If the directory is unreadable, assume that the file exists, so that callers do not treat
+        // the hook as removed.
         let path = directory.join(format!("{name}{EXTENSION}"));
         path.try_exists().unwrap_or(true)
     }

@@ -12,8 +12,9 @@ use crate::client::{Client, HookKeysError};
 use crate::fleet::hook_keys::{HookKeys, HookPrefixes};
 use crate::util::backoff::Backoff;
 
-/// The retry delays after a failed read. A read can fail for a missing permission or a low cluster
-/// version. No watch event signals a change of either, so polling is needed.
+/// The retry delays after a failed read of the hook definitions. A read can fail because a
+/// permission is missing, or the cluster version is too low. No watch event signals that either has
+/// been fixed, so polling is needed.
 const RETRIES: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
 pub(super) struct Snapshot {

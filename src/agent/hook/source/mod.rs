@@ -42,7 +42,7 @@ pub(super) struct KeyHooks {
     fetcher: Option<Fetcher>,
     snapshot: Option<Snapshot>,
     /// Whether the hook definitions have been fetched more than once. If so, a newly found hook
-    /// comes from a key change rather than from the initial load.
+    /// comes from a key change, which all hosts see at once, rather than from the initial load.
     pub(super) is_following: bool,
     /// The hook definitions that this host has accepted or rejected.
     selection: Selection,
@@ -224,8 +224,9 @@ impl KeyHooks {
             return;
         };
 
-        // After a cluster replacement, the host keeps the hooks that the new cluster lacks. Drop
-        // them once the operator has run `etcdctl hook accept`.
+        // If the cluster was replaced by one that lacks this host's hook definitions, the host
+        // keeps those hooks (`selection.held`). Drop them once the operator has run `etcdctl hook
+        // accept`.
         let mut before = self.selection.hooks.clone();
         if self
             .find_hold()

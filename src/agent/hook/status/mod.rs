@@ -132,8 +132,9 @@ pub(crate) struct HookStatus {
     /// [`HookStatus::to_follower`] fills in `is_failing`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
-    /// The keys and rollout progress of a state hook. Obstacles such as a lost connection are not
-    /// stored here, but are added by [`HookStatus::to_progress`].
+    /// The keys that a state hook watches, and its progress in applying them.
+    /// [`HookStatus::to_progress`] returns a copy that also includes current obstacles, such as a
+    /// lost connection.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) progress: Option<HookProgress>,
     /// The hook's last failure, including command output. Omitted from the status file, which is world-readable.
@@ -148,8 +149,8 @@ pub(crate) struct HookStatus {
 pub(crate) struct Hold {
     /// The ID of the new cluster, or an empty string if the server reports no ID.
     pub(super) cluster: String,
-    /// The number of keys that the hook used in the old cluster, and therefore expects in the new
-    /// one. 0 if the keys were not recorded.
+    /// The number of keys that the hook used before the cluster was replaced, and that it expects
+    /// in the new cluster. 0 if the keys were not recorded.
     pub(super) expected: usize,
     /// The number of expected keys that the new cluster lacks.
     pub(super) missing: usize,

@@ -140,8 +140,8 @@ pub(crate) struct Machine {
     /// The reason why the last change could not begin. It is cleared by the next request for a turn.
     inability: Option<String>,
     facts: HookFacts,
-    /// The number of the latest reread request that this hook has acknowledged to the cluster. With
-    /// such a request, `etcdctl rollout wait` asks hosts to reread their hook files and keys.
+    /// The last value of `QueueStatus::probe` that this hook has acknowledged to the cluster. With
+    /// each new value, `etcdctl rollout wait` asks the hosts to reread their hook files and keys.
     confirmed: u64,
     queue_status: Option<QueueStatus>,
     seen: u64,
@@ -231,9 +231,9 @@ impl Machine {
             (&old.view.state, &old.view.content, old.is_new)
                 == (&target.view.state, &target.view.content, target.is_new)
         };
-        // Request a turn again at once if the target has changed. During a halt, do so even if only
-        // its index has changed. A halt does not block the failed values if they are written again
-        // after a fix.
+        // If the keys or files to apply (`target`) have changed, allow a new request for a turn at
+        // once. During a halt, do so even if the values are the same. They may have been corrected
+        // and then written again, in which case the halt no longer blocks them.
         let is_halted = matches!(self.obstacle, Some((Obstacle::Halted { .. }, _)));
         if self.queue_status.is_some() && (is_halted || !self.target.as_ref().is_some_and(is_same))
         {
@@ -243,11 +243,12 @@ impl Machine {
         self.target = Some(target);
     }
 
-    /// Forgets which version of the keys to apply. Called while the hook is paused because the
-    /// cluster was replaced, and the new cluster does not have the hook's keys yet.
+    /// Forgets which version of the keys to apply (`target`). Called while the hook is paused
+    /// because the cluster was replaced, and the new cluster does not have the hook's keys yet.
     ///
-    /// If the hook takes part in a rollout and has no unfinished change, sets an empty target. The
-    /// host then reports to the rollout that it has applied no keys.
+    /// If the hook takes part in a rollout and has no unfinished change, `target` becomes a
+    /// placeholder instead of `None`. The placeholder makes the host report that it has applied no
+    /// keys.
     pub(crate) fn hold(&mut self) {
         self.cancel();
         self.obstacle = None;
@@ -410,10 +411,10 @@ impl Machine {
         self.decide(now, wake)
     }
 
-    /// Returns whether the hook has never succeeded on this host, and may retry its first change.
+    /// Returns whether the hook may retry its first change. It may if it has never succeeded on
+    /// this host, and the cluster version is 5 or later.
     ///
-    /// Retrying needs cluster version 5 or later. Older clusters send no queue status (`queue_status`), so
-    /// checking for that status also checks the version.
+    /// `queue_status` serves as the version check, because older clusters do not send it.
     fn may_retry_first_apply(&self) -> bool {
         self.facts.has_never_passed && self.queue_status.is_some()
     }
@@ -558,9 +559,9 @@ impl Machine {
             let reason = reason.clone();
             self.undo(view, Phase::RolledBack, reason);
 
-            // If the hook has never succeeded on this host, keep the backoff, so that the hook does
-            // not retry in a tight loop. A halt cannot be relied on to stop the retries, because a
-            // new hook's failure does not always halt the rollout.
+            // A rollback normally resets the retry backoff. Keep the backoff for a hook that has
+            // never succeeded on this host. Its failure does not always halt the rollout, so it
+            // could otherwise retry in a tight loop.
             self.applying = if self.may_retry_first_apply() {
                 Timer {
                     at: Some(now + self.retry_delay()),

@@ -23,9 +23,9 @@ impl Machine {
     pub(crate) fn describe(&mut self, facts: HookFacts, now: Instant) {
         if (facts.confirmed, &facts.file) != (self.facts.confirmed, &self.facts.file) {
             self.repeat(now);
-            // Cancel the delay before the next attempt to apply the keys, so that the cluster soon
-            // gets a request with the new `facts`. Keep the delay after a failed change, because
-            // the failure report already carries `facts`.
+            // Cancel the delay before the next attempt to apply the keys, because that attempt's
+            // request brings the new `facts` to the cluster. Keep the delay after a failed change,
+            // because `repeat` then resends the failure report, which includes `facts`.
             if self.progress.unfinished().is_none() {
                 self.applying.at = None;
             }
@@ -74,8 +74,8 @@ impl Machine {
             .is_some_and(|queue_status| queue_status.is_drained)
     }
 
-    /// Records this host's latest status in the rollout queue. If the status has changed, schedules
-    /// the current report or turn request to be resent.
+    /// Records the `queue_status` that the cluster has sent for this host. If the status has
+    /// changed, schedules the current report or turn request to be resent.
     pub(crate) fn hear(&mut self, queue_status: QueueStatus, now: Instant) {
         if self.note_queue_status(Some(queue_status)) {
             self.repeat(now);
@@ -90,8 +90,8 @@ impl Machine {
         }
     }
 
-    /// Stores this host's status in the rollout queue, and returns whether it has changed. The
-    /// first status does not count as a change.
+    /// Updates `self.queue_status`, and returns whether the status has changed in a way that this
+    /// host must react to. Returns false if the old or the new status is `None`.
     fn note_queue_status(&mut self, queue_status: Option<QueueStatus>) -> bool {
         let was_drained = self.is_drained();
         let old = std::mem::replace(&mut self.queue_status, queue_status);
@@ -170,8 +170,9 @@ impl Machine {
 
     pub(super) fn ask(&self, target: &Target, now: Instant) -> RolloutStep {
         let unfinished = self.progress.unfinished();
-        // If a hook that has never succeeded is retrying, ask for a new turn instead of reporting
-        // `Unfinished`. The hook released its turn when it failed, so it has no turn to resume.
+        // A hook with an unfinished change normally reports `Unfinished`, to resume its turn. But a
+        // hook that has never succeeded releases its turn when it fails, so its retry must ask for
+        // a new turn.
         let is_between_tries =
             self.may_retry_first_apply() && matches!(self.progress, Progress::Failed { .. });
         let has_no_way_back = is_between_tries && self.rolling_back.failures > 0;
@@ -311,8 +312,9 @@ impl Machine {
 
                 let has_passed = self.passed.take().is_some();
                 if self.queue_status.is_some() {
-                    // Allow the next request for a turn at once. The report that the cluster has
-                    // just accepted may have removed this host from the queue.
+                    // Clear the delay before the next request for a turn. By accepting this host's
+                    // report (`step`), the cluster may have removed the host from the queue, so the
+                    // host may have to ask again.
                     self.asking = Timer::default();
                 } else if has_passed {
                     self.asking = Timer::until(now + PAUSE);

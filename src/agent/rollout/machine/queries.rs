@@ -7,8 +7,8 @@ use crate::fleet::rollout::RolloutStep;
 use crate::fleet::rollout::progress::HookFailure;
 
 impl Machine {
-    /// Returns whether the host's files match the desired version of the keys. Always false during
-    /// a change, and after a failed change that has not been rolled back.
+    /// Returns whether the host's files match the desired version of the keys. Returns false while
+    /// a change is in progress, or has failed and is not yet rolled back.
     pub(crate) fn is_current(&self) -> bool {
         let has_files = self.target.as_ref().is_some_and(|target| target.is_current);
         has_files && self.progress.unfinished().is_none()
@@ -44,8 +44,9 @@ impl Machine {
             }
         };
 
-        // Report the latest keys (`target`) as failed too if their values and rendered files match
-        // those of the failed attempt. Applying them would fail in the same way.
+        // The latest keys (`target`) may have a newer index than the failed attempt, but the same
+        // values and rendered files. In that case, report the failure at the newer index, because
+        // applying `target` would fail in the same way.
         let index = match &self.target {
             Some(target) if target.view.is_like(view) => target.view.index,
             Some(_) | None => view.index,

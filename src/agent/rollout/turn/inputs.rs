@@ -13,8 +13,8 @@ pub(crate) struct TurnPlan {
     pub(crate) is_resumed: bool,
     pub(crate) has_verify: bool,
     pub(crate) command_timeout: Duration,
-    /// The timeout for `verify` to pass. Once the `hold` period is over, the services get the same
-    /// amount of time to be announced again.
+    /// The timeout for `verify` to pass. It is also the timeout for the services to be announced
+    /// again, counted from when `verify` has kept passing for the duration `hold`.
     pub(crate) verify_timeout: Duration,
     /// The time for which `verify` must keep passing.
     pub(crate) hold: Duration,
@@ -75,7 +75,8 @@ pub(crate) struct ServiceStatus {
 
 /// The state of an announcer.
 ///
-/// The order of the variants matters: if a key has several announcers, the variant declared last wins.
+/// The order of the variants matters: if a key has several announcers, the maximum of their states
+/// is used for the service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Announcement {
     #[default]
@@ -126,8 +127,8 @@ pub(crate) enum UnitProgress {
     Died,
 }
 
-/// Something outside the service that a rollout turn is waiting for: the local daemon, the cluster,
-/// or a hook such as a load balancer's. The turn's timeouts are paused meanwhile.
+/// An external dependency that holds up a rollout turn: the local daemon, the cluster, or another
+/// hook, such as a load balancer's. The turn's timeouts are paused while it waits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Delay {
     Daemon,

@@ -42,30 +42,33 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// daemon. It lets announcers, and the hooks that watch their keys, catch up.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The maximum time for which an outage can pause the timeout of the hook's command or `verify`, or
-/// delay a rollback. An outage means that the cluster or the local daemon is unreachable. The same
-/// limit applies to waiting for another hook, such as a load balancer's.
+/// The maximum time for which a turn's timeout is paused while the hook's command or `verify` runs.
+/// The timeout pauses while the cluster or the local daemon is unreachable, or while the turn waits
+/// for another hook, such as a load balancer's. These waits also delay a rollback by at most this
+/// time.
 ///
-/// A limit is needed because the change itself may have disconnected the host. Only a rollback
-/// would end that outage.
+/// A limit is needed because the change itself may have disconnected the host, and only a rollback
+/// would reconnect it.
 const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// The time that an announcer normally takes to notice a started service.
+/// The time that an announcer normally takes to notice that its service has started.
 ///
-/// If a withdrawn service is still not announced after this delay, the `healthy-for` countdown
-/// pauses. An unannounced service gets no traffic, and some faults show only under traffic.
+/// A service that a turn has withdrawn gets this long to be announced again. After that, the
+/// `healthy-for` countdown pauses until the service is announced, because some faults show only
+/// under traffic.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
-/// The maximum wait for a service to be announced again when a newer change is pending. It counts
-/// from the end of the `healthy-for` period.
+/// The time that a turn waits for a service to be announced again, before it ends early to make way
+/// for a newer change. It counts from the end of the `healthy-for` period.
 const RETURN_GRACE: Duration = Duration::from_secs(8);
 
 /// The maximum wait for the services to be announced again after a rollback that has passed `verify`.
 const ROLLBACK_RETURN_MAX: Duration = Duration::from_secs(30);
 
-/// The next action that the caller must perform for a rollout turn. `Wait` and `Terminate` may be
-/// returned repeatedly. The caller must not skip any other action, because the turn assumes that it
-/// was carried out.
+/// The next action that the caller must perform for a rollout turn.
+///
+/// `Wait` and `Terminate` may be returned repeatedly. Any other action counts as performed once it
+/// is returned, so the caller must not skip it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TurnAction {
     Wait,
@@ -119,8 +122,8 @@ pub(crate) enum TurnPhase {
     Returning,
 }
 
-/// The state of the work in a turn's current phase: running the command, running `verify`, or
-/// asking the cluster whether this host still holds its turn.
+/// The progress of the task in a turn's current phase. A task is one of three things: the hook's
+/// command, `verify`, or a request that checks whether this host still holds its turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Task {
     /// The task may start at this time.
@@ -287,8 +290,9 @@ impl Turn {
         let elapsed = now.saturating_duration_since(self.now);
         self.now = now;
 
-        // Ignore an outage if the change affects no announced service, because the turn then needs
-        // nothing from the cluster or the local daemon.
+        // Record an outage of the cluster or the local daemon, so that the phase's timeout can be
+        // paused. Ignore it if the change affects no announced service, because the turn then
+        // depends on neither.
         let outage = observed.find_outage();
         let is_outage = outage.is_some() && !self.services.is_empty();
         if is_outage {
@@ -313,8 +317,8 @@ impl Turn {
             }
         }
 
-        // Do not count time towards `healthy-for` until the services that the hook withdrew are
-        // announced again, because some faults only show under load.
+        // Do not count time towards `healthy-for` until the withdrawn services are announced again.
+        // They get no traffic before that, and some faults only show under load.
         let lacks_traffic = self.plan.withholds
             && self.clock.spent > FIRST_CHECK_DELAY
             && self.find_missing().is_some();
@@ -334,12 +338,12 @@ impl Turn {
     }
 
     fn is_clock_paused(&self) -> bool {
-        // Pause the timeout during an outage, or while waiting for a hook such as a load
-        // balancer's.
+        // Pause the phase's timeout during an outage of the cluster or the local daemon, or while
+        // waiting for another hook, such as a load balancer's.
         //
-        // Limit the pause to `EXTENSION_MAX`, because the change itself may have disconnected this
-        // host, and only a rollback would end that outage. The limit does not apply while the turn
-        // is withdrawing services, or announcing the withdrawn services again.
+        // Limit the pause to `EXTENSION_MAX`. The change itself may have disconnected this host,
+        // and the turn must then time out so that it can roll back. The limit does not apply while
+        // the turn is withdrawing services, or announcing the withdrawn services again.
         let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
             || self.phase == TurnPhase::Returning && !self.plan.withholds;
         if is_extension && self.clock.waited >= EXTENSION_MAX {

@@ -117,9 +117,9 @@ impl TrackedService {
             UnitProgress::Failed => {
                 self.status.announcement == Announcement::NotRunning && !is_stop_requested
             }
-            // Count the service as dead if its unit is stopped after a requested restart, because
-            // the unit must have started and exited. The state is `Stopped` rather than `Died`,
-            // because systemd forgets a unit's start time after a clean exit.
+            // After a requested restart, a stopped unit must have started and exited again, so
+            // count the service as dead. Such a unit normally shows as `Died`. After a clean exit
+            // it shows as `Stopped`, because systemd then forgets that the unit had started.
             UnitProgress::Stopped if self.status.stop == Some(StopRequest::Restart) => true,
             UnitProgress::Starting | UnitProgress::Running => false,
             // The unit's state is inconclusive, so infer a crash from an unrequested exit of the
@@ -133,8 +133,8 @@ impl TrackedService {
         }
     }
 
-    /// Returns whether the service has died without a failover. Returns false while another host is
-    /// still expected to take it over.
+    /// Returns whether the service has died, and no other host has taken it over. Returns false
+    /// during the grace period in which another host may still do so.
     pub(super) fn is_lost(&self, timeout: Duration) -> bool {
         let Some(dead_for) = self.dead_for else {
             return false;
@@ -189,9 +189,9 @@ impl TrackedService {
         match self.status.stop {
             Some(StopRequest::Stop) => true,
             Some(StopRequest::Restart) => false,
-            // systemd has not said why the service stopped. The hook's command may have stopped it
-            // with a signal. So treat the stop as deliberate if it came right after the command,
-            // and the service was not restarted in between.
+            // systemd has not said why the service stopped, but the hook's command may have stopped
+            // it on purpose with a signal. Assume so if the service stopped within `SIGNAL_DELAY`
+            // of the command's end, and has not restarted since the command began.
             None => !self.has_started && self.running_for <= SIGNAL_DELAY,
         }
     }

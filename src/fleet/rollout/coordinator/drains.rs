@@ -38,9 +38,9 @@ pub(super) fn set_drain(
         _ if !begins => Answer::accepted(),
         Cause::Operator => Queue::new(state, &|directory| evidence.list_keys(directory))
             .check_drain(host, drain.is_forced),
-        // Only 0.2.0 hosts ask to reboot with a drain request. `admit_reboot` queues the reboot and
-        // checks that it is safe. Remove the queue entry afterwards, because those hosts do not
-        // support queued reboots.
+        // Hosts of release 0.2.0 do not support the reboot queue, and ask to reboot with a drain
+        // request instead. Check with `admit_reboot` that the reboot is safe. That call also queues
+        // the reboot, so remove the queue entry afterwards.
         Cause::Reboot => {
             let answer = admit_reboot(state, evidence, drain, true);
             state.update_host(host, |record| record.reboot = None);
@@ -96,8 +96,8 @@ pub(super) fn request_reboot(
     Ok(answer)
 }
 
-/// Validates a drain request, and returns whether it is up to date. The request is outdated if any
-/// drain has changed since revision `drain.seen`.
+/// Validates a drain request, and returns whether it is up to date. It is outdated if any host's
+/// drain has changed since `drain.seen`, the revision of the records that the sender last read.
 fn is_current(state: &FleetState, drain: &Drain<'_>) -> Result<bool, Refusal> {
     check_drain(drain.host, drain.reason)?;
 
@@ -132,9 +132,9 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     let was_drained = state.has_drain(host, cause);
     let is_drained = drain.reason.is_some();
 
-    // `state.drained` is the revision of the last update to any drain. Advance it even if this
-    // request changes nothing. An older request that arrives late is then rejected as outdated, and
-    // cannot undo this one.
+    // A drain request is rejected as outdated if its sender has not seen revision `state.drained`.
+    // Advance that revision even if this request changes nothing, so that an older request that
+    // arrives late cannot undo this one.
     state.drained = revision;
     state.update_host(host, |record| {
         record.drains.remove(&cause);
@@ -160,10 +160,12 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     }
 
     state.update_host(host, |record| {
-        // Starting or ending a drain normally records a new absence. That cancels an earlier
-        // `rollout release`, which told the other hosts to stop waiting for this host. Keep the
-        // release in two cases: the host is finishing a reboot, or it is beginning a reboot while
-        // drained by an operator.
+        // `is_released` means that an operator has told the other hosts not to wait for this host
+        // (`rollout release`). Starting or ending a drain normally clears that flag, by replacing
+        // `record.absence`. Keep the flag in two cases:
+        //
+        // - The host is finishing a reboot.
+        // - The host is beginning a reboot while drained by an operator.
         let is_released = record
             .absence
             .as_ref()

@@ -11,9 +11,9 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 
-/// The maximum time by which a service may have failed earlier on another host, for the two
-/// failures to count as simultaneous. Simultaneous failures suggest a shared outage rather than a
-/// bad change.
+/// The window within which failures of a service on two hosts count as simultaneous. The other
+/// host's failure may have begun at most this many seconds earlier. Simultaneous failures suggest a
+/// shared outage rather than a bad change.
 const SIMULTANEOUS_SECONDS: u64 = 30;
 
 /// The name of the hook step that waits for the host's services to be announced again.
@@ -31,8 +31,9 @@ pub(super) struct FailureReport<'a> {
 /// The numbers of failing and healthy instances of a service, on hosts that the change has not reached.
 #[derive(Default)]
 pub(super) struct PeerCount {
-    /// The number of failing instances. An instance is not counted if it was failing well before
-    /// the service failed on the host that applied the change.
+    /// The number of failing instances. Excludes those that began to fail more than
+    /// `SIMULTANEOUS_SECONDS` before the instance on the changed host, because only simultaneous
+    /// failures suggest a shared outage.
     pub(super) failing: usize,
     pub(super) passing: usize,
 }

@@ -17,8 +17,12 @@ impl Rollout {
             .map(to_obstacle)
     }
 
-    /// Returns why `host` may not apply the version of the keys that it has requested. Either a
-    /// halt blocks that version, or the hosts' `recursive` settings differ.
+    /// Returns why `host` may not apply the version of the keys that it has requested. There are
+    /// two possible reasons:
+    ///
+    /// - A halt blocks that version.
+    /// - The host's hook lacks `recursive`, and so sees fewer keys than the same hook on another
+    ///   host.
     pub(super) fn find_prohibition(
         &self,
         host: &str,
@@ -123,13 +127,13 @@ impl Rollout {
         let failed = self.participants.get(host);
         let hook = failed.map(|failed| failed.hook.clone()).unwrap_or_default();
 
-        // If a new or edited hook file may have caused the failure, also suspect the new or edited
-        // hook files on other hosts. Suspect them even if they differ from the failed file, because
-        // the difference may be only a host-specific path.
+        // If a new or edited hook file may have caused the failure, make the halt also block the
+        // new or edited hook files of other hosts. They may have the same mistake even if they
+        // differ from the failed file, for example in a host-specific path.
         let suspect_files = match self.active_halt() {
-            // If the same hook file has failed again on this host, reuse the earlier list of
-            // suspect files. Rebuilding the list would add the files that have been corrected
-            // since, because those count as edited too.
+            // The same hook file has failed again on this host, so keep the earlier
+            // `suspect_files`. A new list would include all edited hook files on other hosts, even
+            // those that were edited to fix the mistake.
             Some(earlier) if earlier.host == host && earlier.hook.file == hook.file => {
                 earlier.suspect_files.clone()
             }
@@ -165,8 +169,8 @@ impl Rollout {
     /// Halts the rollout with `new`, unless another host's halt already blocks the same version of
     /// the keys.
     pub(super) fn begin_halt(&mut self, mut new: Halt) {
-        // If the same values have already halted the rollout, replace that halt if it is weaker
-        // evidence against the values. That is so in two cases:
+        // If the same key values have already halted the rollout, let `new` replace that halt if
+        // the earlier failure may have had a cause other than the values. That is so in two cases:
         //
         // - The earlier halt was blamed on a hook file.
         // - The earlier halt came from a hook that had never succeeded, while the hook that failed
@@ -202,9 +206,9 @@ impl Rollout {
             return;
         }
 
-        // The bad values may already have been replaced. If a host has seen newer and different
-        // values, record their index in the halt, because they presumably fix the failure. Compare
-        // only hooks that read the same keys.
+        // The bad values may have been corrected before this failure was reported. If a hook that
+        // watches the same keys has seen newer, different values, record their index in
+        // `new.fixed_at` as the presumed fix.
         let is_recursive = self.participants.values().any(|other| other.hook.recursive);
         for other in self.participants.values() {
             if other.hook.recursive == is_recursive && other.hook.keys == new.hook.keys {
@@ -280,10 +284,11 @@ impl Rollout {
                 ..halt
             });
         } else if halt.view.state != view.state {
-            // The host that caused the halt has now succeeded with the same key values. `state`
-            // also covers v2 directories, so those must have changed, and the old directories must
-            // have caused the failure. Record this version as the fix if it is newer. Keep the
-            // halt, to block lagging hosts that still see the old directories.
+            // The host failed with `halt.view` and succeeded with `view`. The two differ in their
+            // v2 directories, but not in their key values, so blame the directories.
+            //
+            // If `view` is newer, record it as the fix. Keep the halt on record either way, to
+            // block hosts that still see the bad directories.
             let fixed_at = (view.index > halt.view.index).then_some(view.index);
             self.halt(Halt { fixed_at, ..halt });
         } else {
@@ -335,8 +340,9 @@ impl Rollout {
         }
     }
 
-    /// Returns a halt to replace `refuted` if the same values have taken a service down on another
-    /// host. The host that caused `refuted` has since succeeded, which would normally end the halt.
+    /// Returns a new halt if the values that caused the halt `refuted` have also taken a service
+    /// down on another host. Called when `refuted` is about to end, because the host that failed
+    /// has since succeeded.
     fn find_lost_service(&self, refuted: &Halt) -> Option<Halt> {
         // If the host that caused the halt has succeeded with different rendered files or hook
         // settings, that difference is a fix. Do not halt again, because a halt would keep the fix
@@ -405,10 +411,10 @@ impl Rollout {
         files.into_iter().collect()
     }
 
-    /// Lists the digests of new hook files that have not succeeded on any host yet. These files may
-    /// contain the same mistake as the one that has just failed on the host `except`.
+    /// Lists the digests of new hook files that have not succeeded on any host yet. A hook file has
+    /// just failed on the host `except`, and these files may contain the same mistake.
     ///
-    /// Considers only the other hosts that are waiting for a turn and have not failed.
+    /// Considers only the files of other hosts that are waiting for a turn and have not failed.
     fn list_untried_new_files(&self, except: &str) -> Vec<String> {
         let is_untried = |other: &Participant| {
             let needs_turn = other

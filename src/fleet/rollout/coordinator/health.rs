@@ -10,8 +10,8 @@ use crate::fleet::rollout::instances::KEYS_MAX;
 use crate::fleet::rollout::state::{FleetState, Health, Participant, Redundancy, ServiceInstance};
 use crate::fleet::rollout::{Change, RebootRequest};
 
-/// The time for which a deliberately stopped instance is remembered. If it starts again within this
-/// time, the stop counts as part of a restart.
+/// How long the coordinator keeps tracking a service instance that was stopped on purpose. The stop
+/// may be part of a restart, so the instance is forgotten only if it stays stopped for this long.
 const STOP_GRACE: Duration = Duration::from_secs(7);
 
 /// The time after a host's last report at which its `--ephemeral` service instances are forgotten.
@@ -38,9 +38,9 @@ pub(super) fn learn_from_request(state: &mut FleetState, evidence: &Evidence<'_>
         return;
     };
 
-    // Ignore the services in an unauthenticated request if the host's daemon sends status reports,
-    // which list the services anyway. Any local user could send that request to register fake
-    // service instances.
+    // Ignore the services listed in an unauthenticated request, because any local user could
+    // register fake instances that way. Accept them only if there is no status report from the
+    // host's daemon to learn the services from.
     if !is_trusted && evidence.observed.hosts.contains_key(host) {
         return;
     }
@@ -95,8 +95,9 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     }
 }
 
-/// Adds the service instance `key`, if it is failing, to the `disrupted` set of each hook on `host`
-/// that is applying or rolling back a change.
+/// Records which hooks probably took the service instance `key` down, so that other hooks are not
+/// blamed. If the instance is failing, adds it to the `disrupted` set of each hook on `host` that
+/// is applying or rolling back a change.
 fn note_disruption(state: &mut FleetState, host: &str, key: &str) {
     let is_failing = state
         .instance(host, key)

@@ -52,8 +52,8 @@ use self::timers::Timers;
 use super::state::{FleetState, Health, Redundancy, RolloutState};
 use super::{Cause, Change, FleetRequest, Refusal, Response, StepOrigin};
 
-/// The longest expected gap between two of the coordinator's decisions. A longer gap is treated as
-/// a cluster outage, and restarts all timers.
+/// The longest expected gap between two runs of the coordinator, which runs periodically even when
+/// idle. A longer gap is treated as a cluster outage, and restarts all timers.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// The leader's in-memory state for deciding rollouts, drains and reboots. It is not replicated, and is reset for each term.

@@ -67,9 +67,9 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
         for instance in record.instances.values_mut() {
             // Mark missing instances as `Released`, so that other hosts stop waiting for them.
             //
-            // Exempt a service's only instance while this host is still applying a change or
-            // recovering from one. This host waits until that instance returns or fails over to
-            // another host, and the failover of a `Released` instance would go undetected.
+            // Skip a service's only instance while `host` is applying a change or recovering from
+            // one. `host` may be waiting for the service to fail over to another host, and
+            // failovers are not detected for `Released` instances.
             let may_be_taken_over =
                 is_at_work && instance.redundancy == Redundancy::Alone && !instance.had_peer;
             let is_missing = instance.health.is_remembered() && !instance.health.is_announced();
@@ -143,12 +143,11 @@ pub(super) fn override_wait(
     })
 }
 
-/// Returns when `participant` may have begun to block other hosts, as a revision of the rollout
-/// records. Returns `None` if it cannot block them. `release` uses this to leave alone any turn or
-/// request that is newer than what the operator saw.
+/// Returns the revision of the rollout records since which `participant` may be blocking other
+/// hosts, or `None` if it cannot block them. This is the revision at which it got its turn or, if
+/// it has no turn, at which its record last changed.
 ///
-/// For a participant with a turn, this is the revision at which the turn was granted. For any other
-/// participant, it is the revision at which its record last changed.
+/// An operator's `release` affects the participant only if the operator has seen this revision.
 fn find_start_of_delay(participant: &Participant) -> Option<u64> {
     if let Some(turn) = participant.state.turn() {
         return Some(turn.revision);

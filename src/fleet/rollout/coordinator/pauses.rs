@@ -24,8 +24,9 @@ pub(super) fn set_pause(
     Ok(())
 }
 
-/// Updates the paused rollouts that watch the keys of `change`. If `change` is an undo, hosts may
-/// apply it despite the pause. Any other change revokes that exemption.
+/// Records whether hosts may apply `change` in each paused rollout that watches its keys. An undo
+/// may normally bypass the pause. Any other change must wait, and also stops an earlier undo from
+/// bypassing the pause.
 pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, change: &KeyChange) {
     let before = state.clone();
 
@@ -51,9 +52,9 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
             // reapply the original change.
             .filter(|undone| undone.undoes.is_none())
             .map(|undone| {
-                // Other changes may lie between the undone change and its undo. Let the undo bypass
-                // the pause only on hosts that already have those changes, so that no host picks
-                // them up along with the undo.
+                // An undo may bypass a rollout's pause, but a host that applies the undo also picks
+                // up every change made before it. So allow the bypass only on hosts that already
+                // have the changes made between `undone` and its undo.
                 let between: Vec<_> = history
                     .list_changes(undone.id)
                     .filter(|other| other.id < change.id && is_watched(other))
@@ -74,11 +75,11 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
     }
 }
 
-/// Withdraws an undo's permission to bypass a rollout's pause, if the watched keys also have a
-/// change that the history did not record.
+/// Stops hosts from applying an undo during a pause, if the watched keys also have a change that
+/// the history did not record.
 ///
-/// Hosts may normally apply an undo while the rollout is paused. In this case they would apply the
-/// unrecorded change along with it.
+/// An undo is normally exempt from a rollout's pause (`Pause::undo`). But a host that applied this
+/// undo would apply the unrecorded change along with it.
 pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
     for (group, rollout) in &state.rollouts.clone() {
         let Some(Pause {

@@ -81,8 +81,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
                 && has_peer(member, &members, Health::is_passing)
         };
         // A service counts as redundant once two instances have each passed a health check while
-        // both were announced. So detect a newly announced instance: the checks that the others
-        // passed before it appeared do not count.
+        // both were announced. If an instance has only just been announced (`has_newcomer`),
+        // earlier checks of the other instances do not count, so `rate_overlap` waits for new ones.
         let has_newcomer = members.iter().any(|member| {
             let is_new = matches!(
                 member.instance.redundancy,
@@ -111,10 +111,10 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             {
                 instance.health = Health::TakenOver;
             }
-            // `had_peer` records that another host also ran the service when this instance was
-            // taken down. It turns off failover detection during a turn or a drain, so it must not
-            // go stale. Once rollouts track no other instance, keep the flag only if another host
-            // still announces the service.
+            // Clear `had_peer` once the service has no other instance, whether tracked by rollouts
+            // or merely announced. The flag means that another host also ran the service when this
+            // instance was taken down. It turns off failover detection during a turn or a drain, so
+            // a stale flag would hide a real failover.
             if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
@@ -134,13 +134,13 @@ pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: 
     state.update_host(host, |record| {
         for (key, instance) in &mut record.instances {
             if instance.health.is_announced() {
-                // Record no peer if this instance may be a demoted primary. During a failover, the
-                // old and the new primary can both be announced briefly, and that must not count as
-                // redundancy.
+                // Set `had_peer` to false if this instance may be a primary that was just demoted.
+                // During a failover, the old and the new primary can both be announced briefly, and
+                // must not be mistaken for redundant instances.
                 //
-                // The instance may be a demoted primary in two cases:
+                // Suspect a demotion in either of two cases:
                 //
-                // - It is not passing its health check.
+                // - The instance is not passing its health check.
                 // - It has a health check, and has been the service's only instance so far.
                 let may_be_demoted = !instance.health.is_passing()
                     || instance.has_check && instance.redundancy == Redundancy::Alone;
@@ -232,9 +232,9 @@ fn rate_overlap(
         .and_then(|announcer| announcer.check_period)
         .unwrap_or(ASSUMED_CHECK_PERIOD);
 
-    // Measure how long this instance has run alongside another, to tell whether it must have passed
-    // a health check in that time. Count only up to its host's last report, because the host may
-    // have died since, and could then not report a failed check.
+    // Measure how long this instance has been announced alongside another, to tell whether it must
+    // have passed a health check meanwhile. Count only up to its host's last report, because a host
+    // that has died since cannot report a failed check.
     let reported_overlap = timers
         .elapsed(timer.clone())
         .saturating_sub(report.map_or(Duration::ZERO, |report| report.age));
@@ -257,7 +257,7 @@ fn has_failed_over(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Memb
         return has_peer(member, members, Health::is_announced);
     }
 
-    // If the key still exists but its announcer reports the service as down, believe the announcer.
+    // Count the instance as down if its announcer reports so, even though its key still exists.
     // After a crash, the key remains until it expires.
     let report = evidence.observed.hosts.get(member.host);
     let has_stale_key = health == Health::Suspect

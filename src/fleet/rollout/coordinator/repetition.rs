@@ -1,7 +1,7 @@
-//! A shortcut for an idle hook that reports again that it is up to date.
+//! A fast path for an idle hook that repeats its report that it is up to date.
 //!
-//! A full decision examines every host. After an election, all hooks repeat their reports at once,
-//! and a full decision for each of them would overload the leader of a large fleet.
+//! The coordinator normally examines every host for each report. That would overload the leader of
+//! a large fleet after an election, when all hooks repeat their reports at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -93,9 +93,9 @@ pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
         return;
     }
 
-    // A halt normally stays in effect when the host that caused it leaves. End the halt if the hook
-    // had never succeeded on that host, because the fault may then lie with the host instead of the
-    // keys. After leaving, the host could no longer end the halt with a successful retry.
+    // If the removed host caused a halt, the halt normally stays. But if the hook has never
+    // succeeded on that host, the host may be at fault instead of the keys. End the halt in that
+    // case, because the host can no longer end it with a successful retry.
     if rollout
         .active_halt()
         .is_some_and(|halt| halt.host == host && halt.hook.is_new)
@@ -364,10 +364,9 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
         return Availability::Down;
     }
 
-    // A service that failed recently may be crash-looping, even if it is up right now. Rate its
-    // host as degraded, so that the hook tests whether `verify` already fails before the change.
-    // The rollout itself would miss the next crash, because it stops monitoring the service when
-    // the turn begins.
+    // A service that failed recently may be crash-looping, even if it is up now, and the
+    // coordinator does not monitor it during the turn. Return `Degraded`, which makes the hook run
+    // `verify` before the change to detect an existing fault.
     let availability = state.availability(host, &participant.hook);
     if availability == Availability::Up && participant.is_losing_service() {
         return Availability::Degraded;
@@ -397,8 +396,8 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();
 
-        // If the hook file was edited during the turn, keep the previous file as the last one that
-        // succeeded, because the turn did not test the edit.
+        // If the hook file was edited during the turn, the turn did not test the edit. So keep the
+        // old `passed_file`, which identifies the last hook file that succeeded.
         if before.has_edited_file() && before.state.turn().is_some_and(|turn| !turn.is_edit) {
             participant.passed_file.clone_from(&before.passed_file);
         }
@@ -430,8 +429,9 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     rollout.participants.insert(host.to_owned(), participant);
     rollout.reconsider_halt(host, &before, view);
 
-    // Open the rollout to further hosts only if all of this host's services are up. Until then, the
-    // change has not been shown to work.
+    // A change is first tried on one host at a time. Allow up to `at-once` hosts only after this
+    // host has applied the change and all of its services are up, which shows that the change
+    // works.
     if has_changed && availability == Availability::Up {
         rollout.widen(view, before.state.turn().is_some_and(|turn| turn.is_edit));
         if facts.has_held {

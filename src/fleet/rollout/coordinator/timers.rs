@@ -20,7 +20,10 @@ pub(super) enum Timer {
     /// An instance is announced at the same time as another instance of its service.
     Overlapping(String, String),
     /// A host announces both a single-host service, such as a database primary, and another
-    /// service. The fields are the host and the keys of the two services, in that order.
+    /// service. If this lasts, the other service is recorded as one that a promotion to primary
+    /// must not stop.
+    ///
+    /// The fields are the host and the keys of the two services, in that order.
     Companion(String, String, String),
     /// A service stopped after its host applied a change. The cause may be a promotion of the host,
     /// such as from replica to primary.
@@ -51,9 +54,10 @@ pub(super) enum Timer {
     Stalled(u64),
 }
 
-/// The coordinator's running timers, each of which measures how long a condition has held. A timer
-/// starts when it is first read. It is discarded as soon as the coordinator runs without reading
-/// it.
+/// The coordinator's running timers, each of which measures how long a condition has held.
+///
+/// The coordinator reads a timer only while its condition holds. So the first read starts the
+/// timer, and `stop_unused` discards the timers that are no longer read.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     now: Duration,

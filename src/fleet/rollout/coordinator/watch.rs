@@ -12,8 +12,9 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group};
 
-/// The time for which a service may be down on an updated host before the rollout halts.
-/// A recovered service must stay healthy for the same time, so that a crash loop also halts the rollout.
+/// The time for which a service may be down on an updated host before the rollout halts. The outage
+/// ends only once the service has been back for equally long, so a crash loop counts as one
+/// continuous outage.
 const LOSS_LIMIT: Duration = Duration::from_secs(30);
 
 /// The maximum time that a host gets to switch roles, such as from replica to primary. Meanwhile,
@@ -23,8 +24,9 @@ const PROMOTION_LIMIT: Duration = Duration::from_secs(5 * 60);
 /// The maximum time that a rollout waits to learn the health of a host that has applied the change.
 const UNCERTAINTY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The interval at which a host whose services are down may retry a change. Applies only if the
-/// failure was not blamed on the change.
+/// The interval between retries of a failed change on a host whose services are still down. Applies
+/// only if the failure was not blamed on the change, in which case the rollout has skipped the host
+/// instead of halting.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The context for monitoring one host's services in one rollout.
@@ -160,12 +162,12 @@ impl Watched<'_> {
             return None;
         }
 
-        // If a service such as a database primary has failed over to this host, add it to the
-        // monitored `keys`.
+        // If this host has taken over a role such as database primary, start monitoring that role
+        // by adding it to `keys`.
         //
-        // Wait one health check period first. The failover may have stopped another service here on
-        // purpose, such as the replica. That stop is attributed to the failover only if it is
-        // detected before the primary is in `keys`.
+        // Wait one health check period first, because the promotion may have stopped another
+        // service here, such as the replica. If that stop were detected after the role is in
+        // `keys`, it would count as a failure rather than as part of the promotion.
         if let Some(role) = self.list_new_roles(&keys).pop()
             && !is_uncertain
             && timers.elapsed(self.timer(Timer::NewRole)) > longest_check_period(self.report)
@@ -206,8 +208,8 @@ impl Watched<'_> {
         let is_overdue = !is_shared && timers.elapsed(self.timer(Timer::Lost)) >= LOSS_LIMIT;
         if instance.health != Health::Failed {
             if timers.elapsed(self.timer(Timer::Recovered)) >= LOSS_LIMIT {
-                // The service has recovered. Stop the outage timer now, because it is shared by all
-                // services that this rollout monitors on the host. If another service fails at the
+                // The service has recovered. Stop `Timer::Lost` now, because all services that this
+                // rollout monitors on the host share that timer. If another service fails at the
                 // next tick, its outage must be timed from zero.
                 timers.stop(&self.timer(Timer::Lost));
                 return Some(observing);
@@ -242,9 +244,9 @@ impl Watched<'_> {
             return None;
         }
 
-        // A promotion, such as from replica to primary, can have stopped the service only if the
-        // two events happened at about the same time. So rule out a promotion if the service has
-        // been down for longer than it takes to detect one.
+        // If a promotion, such as from replica to primary, had stopped the instance `lost`, the
+        // promotion would have been noticed within `detection_delay`. So if the instance has been
+        // down for longer, it stopped for another reason.
         let detection_delay = longest_check_period(self.report).max(SILENCE);
         if timers.elapsed(self.timer(Timer::Lost)) > detection_delay {
             return None;
@@ -282,9 +284,9 @@ impl Watched<'_> {
 
         let is_up = self.state.availability(self.host, &self.participant.hook) == Availability::Up;
         if is_up && !self.participant.is_broken() {
-            // The service is healthy again, so retry at once. The exception is `KnownGood`: the
-            // values work on other hosts and fail only here, so retrying would restart this host's
-            // working service over and over.
+            // The service is healthy again, so retry the change at once. Do not retry if the values
+            // work on other hosts and fail only here (`KnownGood`), because that would restart this
+            // host's working service over and over.
             return cause != SetAside::KnownGood;
         }
         !self.participant.has_turn()

@@ -58,8 +58,7 @@ pub(crate) enum Trial {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replacement {
     pub(crate) id: u64,
-    /// The store index just before the first overwrite. Up to this index, all values of the earlier
-    /// change were still in place.
+    /// The store index just before any value of the earlier change was first overwritten.
     pub(crate) since: u64,
     /// Whether the later change reverted a key, by restoring the value that the earlier change had
     /// overwritten.

@@ -69,7 +69,7 @@ impl Halt {
 
     /// Returns whether `host` may retry the failed values despite this halt. Only the host that
     /// caused the halt may retry, and only in two cases: its failed attempt replaced no file, or
-    /// the same values now render different files.
+    /// its rendered files or hook settings ([`View::content`]) have changed since.
     pub(crate) fn exempts(&self, host: &str, view: &View) -> bool {
         let is_own_failure = self.host == host && view.has_values_of(&self.view);
         let renders_other_files = view.content != self.view.content;
@@ -86,8 +86,9 @@ impl Halt {
         self.hook.file == hook.file || is_suspect
     }
 
-    /// Records `view` as a presumed fix if it is newer than the failed version of the keys and has
-    /// different values. `fixed_at` keeps the index of the earliest fix.
+    /// Notes that a host has seen the version `view` of the keys. If `view` is newer than the
+    /// version that caused this halt and has different values, it is presumed to fix the failure.
+    /// `fixed_at` keeps the index of the earliest such version.
     pub(crate) fn note_version(&mut self, view: &View) {
         if view.index > self.view.index && !view.has_values_of(&self.view) {
             self.fixed_at = Some(self.fixed_at.map_or(view.index, |fix| fix.min(view.index)));

@@ -66,11 +66,12 @@ pub(crate) struct Participant {
     /// The progress of the health monitoring that follows the host's turn. The monitoring detects
     /// failures of the host's services.
     pub(crate) watch: Option<Watch>,
-    /// The keys of the service instances that have gone down since the host began its current
-    /// change. The hook's command has probably restarted them.
+    /// The keys of this host's services that have gone down since the hook began its current
+    /// change, probably because its command restarted them.
     pub(crate) disrupted: BTreeSet<String>,
     /// The keys of the services that the host gave up when it was promoted, for example from
-    /// replica to primary. Cleared each time the host applies a change successfully.
+    /// replica to primary. Their loss is not blamed on the change being rolled out. Cleared each
+    /// time the host applies a change successfully.
     pub(crate) former_roles: BTreeSet<String>,
     /// The revision of the latest request to reread the hook file and keys (`Rollout::probe`) that
     /// this hook has completed.
@@ -167,8 +168,8 @@ pub(crate) enum Availability {
     /// No instance has failed. This includes a host without instances.
     #[default]
     Up,
-    /// Some instances have failed. When a turn begins, a host also counts as degraded if a failed
-    /// service has only just recovered.
+    /// Some instances have failed. At the start of a turn, this also covers an instance that has
+    /// only just recovered, because it may be crash-looping.
     Degraded,
     /// All instances have failed.
     Down,
@@ -240,7 +241,8 @@ pub(crate) enum Watch {
     /// The instances with these keys must keep working until the rollout ends.
     Observing { keys: Vec<String> },
     /// The service instance with the key `lost` has failed. `is_shared` is set if the service
-    /// failed at the same time on hosts that have not applied the change.
+    /// failed at the same time on hosts that have not applied the change, which suggests that the
+    /// change is not the cause.
     Lost {
         keys: Vec<String>,
         lost: String,
@@ -248,8 +250,9 @@ pub(crate) enum Watch {
     },
     /// The host's services were down before its turn, and must come back for the change to count as successful.
     Returning,
-    /// The service instance announced at `key` did not recover. The rollout has either halted, or
-    /// is continuing without this host.
+    /// The service instance at `key` is down, and did not recover in time. `was_working` tells
+    /// whether it was up before the change. The rollout has either halted, or is continuing without
+    /// this host.
     Down { key: String, was_working: bool },
 }
 
@@ -427,10 +430,10 @@ impl Participant {
 
     /// Records that the host is waiting to apply `view`, a version of the keys, and ends any turn
     /// that the host still holds. If the host has already failed with the same values, it stays in
-    /// a failed state instead.
+    /// a failed state instead of waiting.
     ///
-    /// Call this only if the host reports no unfinished change, because this function may record a
-    /// failed change as rolled back.
+    /// Call this only if the host reports no unfinished change, because this function assumes that
+    /// any rollback on the host has finished.
     pub(crate) fn wait(&mut self, view: &View) {
         self.end_turn();
 
@@ -542,11 +545,11 @@ impl Participant {
         self.has_lost_passed_files |= phase != Phase::Rejected;
     }
 
-    /// Marks the host as holding a turn after a cluster restore, because it may have begun a change
-    /// since the backup. The turn lasts until the host reports again.
+    /// Assumes after a cluster restore that the host holds a turn, because it may have begun a
+    /// change since the backup. The assumed turn lasts until the host reports again.
     ///
-    /// An existing turn is kept. A host gets no turn if an operator has told the rollout to
-    /// continue without it.
+    /// If the backup already shows a turn, keeps that turn. Assumes no turn if an operator has told
+    /// the rollout to continue without the host.
     pub(crate) fn await_confirmation(&mut self, revision: u64) {
         self.request = None;
         self.watch = None;

@@ -29,8 +29,9 @@ pub(crate) struct Rollout {
     pub(crate) ended_halt: Option<Halt>,
     /// The versions of the keys that the whole fleet has run, the newest first.
     pub(crate) known_good: Vec<View>,
-    /// The first case in which a healthy host failed with a version from `known_good`. If a second
-    /// host fails with the same values, the rollout halts.
+    /// The first failure of a previously healthy host to apply a version from `known_good`. That
+    /// failure is blamed on the host, because the values have worked before. If a second host fails
+    /// with the same values, the rollout halts.
     pub(crate) recovery_failure: Option<RecoveryFailure>,
     /// The digests of the rendered files and hook settings ([`View::content`]) with which a host
     /// has stayed healthy for the hook's `healthy-for` period, newest first. Hosts with the same
@@ -80,11 +81,11 @@ pub(crate) struct Pause {
 /// An undo of a key change, which hosts may apply even though the rollout is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PausedUndo {
-    /// The index just before the undone change or, if later changes are still in effect, just
-    /// before the newest of them.
+    /// The index that a host's applied index must exceed for the host to get the undo during the
+    /// pause. This keeps hosts from picking up paused changes along with the undo.
     ///
-    /// A host must already have applied a higher index to get the undo during the pause. This keeps
-    /// hosts from picking up paused changes along with the undo.
+    /// It is normally the index just before the undone change. If changes between that change and
+    /// the undo are still in effect, it is the index just before the newest of those changes.
     pub(crate) applied_after: u64,
     /// The keyspace's index just before the undo.
     pub(crate) since: u64,
@@ -136,8 +137,8 @@ impl Rollout {
     /// Returns the latest version of the keys that was rolled out successfully. A rollback restores
     /// this version.
     ///
-    /// Takes the newer of `known_good[0]` and `succeeded`, because `known_good` is not updated
-    /// while the rollout is still busy with a later change.
+    /// Both `known_good[0]` and `succeeded` record such a version. Takes the newer one, because
+    /// `known_good` lags behind while the rollout is busy with a later change.
     pub(crate) fn find_proven(&self) -> Option<&View> {
         self.known_good
             .first()
@@ -153,8 +154,9 @@ impl Rollout {
     /// Returns whether some host has already succeeded with the change that `participant` wants to
     /// apply. Until then, only one healthy host at a time may try the change.
     ///
-    /// That host must have applied the values in `view`. If the participant's hook file or
-    /// templates may have been edited, that host must have applied an edit too.
+    /// A success counts only if it used the key values in `view`. If the participant's hook file or
+    /// templates may have been edited, the success must also have come from an edited hook file or
+    /// template.
     pub(crate) fn has_tried(&self, participant: &Participant, view: &View) -> bool {
         let RolloutState::Rolling { passed, is_edit } = &self.state else {
             return false;
@@ -236,9 +238,9 @@ impl Rollout {
     /// `index` is the v2 index or v3 revision at which the restored keyspace continues. `revision`
     /// is the revision of the rollout and drain records.
     pub(crate) fn recover(&mut self, index: u64, revision: u64) {
-        // Extend the halt to all versions of the keys from before the restore. A host may still
-        // have a version that is newer than the backup, and that version must not be mistaken for a
-        // fix.
+        // If the rollout is halted, raise the halt's index, so that the halt blocks every version
+        // of the keys from before the restore. A host may still report a version that is newer than
+        // the backup, and that version must not be mistaken for a fix.
         if let RolloutState::Halted { halt } = &mut self.state {
             halt.view.index = index.saturating_sub(1);
         }

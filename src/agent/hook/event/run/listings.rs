@@ -74,8 +74,9 @@ impl Run {
         }
     }
 
-    /// Reports the warnings in `listing`. Also resets the record of handled changes if the listing
-    /// comes from a different cluster, or if the store's index has gone backwards.
+    /// Reports the keys that `listing` omits, and checks whether the store was replaced. If the
+    /// cluster ID differs or the store index has gone backwards, resets `self.ledger`, the record
+    /// of handled changes.
     fn note_store(&mut self, listing: &Listing) {
         self.report(listing);
 
@@ -166,10 +167,10 @@ impl Run {
         self.omit_nul(&mut listing);
         self.note_store(&listing);
         if self.plan.subject.api == Api::V3 && !exempts_ahead {
-            // The hook may already have handled changes that are newer than the listing. The
-            // listing would then pass older values of those keys to the command. Forget that the
-            // newer changes were handled, so that they run again and the command sees the newest
-            // values last.
+            // The listing may be from an older revision than some changes that the hook has already
+            // handled. The command would then run with outdated values of those keys. Mark the
+            // newer changes as unhandled, so that they run again after the listing and the command
+            // sees the newest values last.
             self.ledger.forget_ahead();
         }
 

@@ -1,5 +1,8 @@
-//! The event loop that watches keys and runs a command for each change. The `queue` module
-//! schedules the commands, `ledger` tracks the handled changes, and this module does the I/O.
+//! The event loop that watches keys and runs a command for each change. It does the I/O for two
+//! other modules:
+//!
+//! - `queue` schedules the commands.
+//! - `ledger` tracks the handled changes.
 
 mod listings;
 
@@ -54,8 +57,11 @@ pub(crate) enum RunError {
 /// The way in which the event loop gets its next changes: from a watch, from a full read, or after a retry delay.
 enum Source {
     Watch(Watch),
-    /// A full read of the keys, which starts once all pending changes are handled. Holds the oldest
-    /// index in the member's event history, if known.
+    /// A pending read of all keys, to find changes that the watch cannot deliver. It starts once
+    /// all received changes are handled.
+    ///
+    /// Holds the oldest index in the member's event history, if known. Events from that index on
+    /// can still be replayed.
     Relist(Option<u64>),
     /// A failed watch, to be restarted at this time.
     Retry(Instant),

@@ -224,9 +224,9 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
         return Ok(attempt.restore().await?);
     }
 
-    // There are no saved files to restore, so recreate the lost files from the current keys. Only
-    // the hook service may apply a new change. So install the result only if it equals what the
-    // hook last wrote, and the hook has no failed or unfinished change.
+    // There are no saved files to restore, so render the lost files from the current keys. This
+    // must not apply a new change, which only `etcd-hooks.service` may do. So install the files
+    // only if they equal what the hook last wrote, and the hook has no failed or unfinished change.
     let prepared = render(attempt).await?;
     let is_settled = matches!(attempt.record.progress, None | Some(Progress::Settled));
     let is_unchanged = prepared.files.as_ref().is_ok_and(|files| {
@@ -282,8 +282,8 @@ async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
     Ok(prepared)
 }
 
-/// Checks that a new host may write the files in `prepared` without waiting for a rollout turn.
-/// Fails if, for example, the rollout is halted or paused.
+/// Checks that the hook's first run on this host may write the files in `prepared` without a
+/// rollout turn. Fails if, for example, the rollout is halted or paused.
 async fn check_rollout(attempt: &Attempt, prepared: &Prepared) -> Result<(), OnceError> {
     // Refuse if the user lacks permission to read some of the hook's keys. The cluster hides the
     // rollout from that user, so the rollout's state cannot be checked.
@@ -361,10 +361,10 @@ fn has_usable_files(plan: &StatePlan) -> bool {
     let bytes = fs::read(&plan.state).unwrap_or_default();
     let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
 
-    // After a failed change, accept the last good files even if some output files are missing. A
-    // rollback deletes the files that the change added, and then restarts the service. The
-    // service's `ExecStartPre` may run `etcdctl hook write`, which waits for the hook's files. It
-    // must not wait for the deleted ones.
+    // After a failed change, accept the last good files even if some output files are missing,
+    // because a rollback deletes the files that the change added. The rollback then restarts the
+    // service, whose `ExecStartPre` may run this code (`etcdctl hook write`). Waiting for the
+    // deleted files would block that restart.
     let has_failed =
         record.has_rolled_back() || matches!(record.progress, Some(Progress::Failed { .. }));
     if plan.rolls_back && has_failed && has_good_files(plan, &record) {

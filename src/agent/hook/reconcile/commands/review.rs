@@ -131,9 +131,11 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Validates the changed keys that match the hook's `vars` setting. A `${host}` pattern also
-    /// matches keys for hosts that have not joined yet. Returns whether the hook can use the new
-    /// values.
+    /// Validates the changed keys from which the hook reads template variables (its `vars`
+    /// setting). Returns whether the hook can use the new values.
+    ///
+    /// `${host}` in that setting matches any name here, so the variables of hosts that have not
+    /// joined yet are validated too.
     fn check_changed_vars(&mut self, hook: &RenderingHook, user: &str) -> bool {
         let inputs = &hook.inputs;
         let origin = format!("variables of {user}");
@@ -146,8 +148,8 @@ impl<'a> Review<'a> {
             }
 
             if let Some(Err(error)) = value.map(|document| check_vars(key, document)) {
-                // Downgrade the error to a warning if no known host reads the key. The key may be
-                // unrelated, and match a `${host}` pattern only by chance.
+                // Report the invalid value as a warning, not an error, if no known host reads the
+                // key. The key may match a `${host}` pattern in the hook's `vars` only by chance.
                 let is_read = hook.hosts.iter().any(|host| {
                     inputs
                         .vars
@@ -298,9 +300,10 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Adds a rendering error to the review's findings. The error blocks the change only if the
-    /// template itself is wrong, and all of its inputs were available (`is_exact`). Other causes,
-    /// such as a missing key, may be fixed by the next change.
+    /// Adds a rendering error to the review's findings. The finding blocks the change only if the
+    /// template itself is wrong, and the review had all of the host's keys and environment
+    /// (`is_exact`). An error such as a missing key does not block it, because the next change may
+    /// add the key.
     fn add_failure(&mut self, error: &PrepareError, keys: &HookKeys, is_exact: bool, origin: &str) {
         let text = describe_error(error, self.hides_values);
         let is_mistake = is_template_mistake(error) && !keys.is_about_stand_in(&text);

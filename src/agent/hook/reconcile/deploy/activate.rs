@@ -47,16 +47,18 @@ pub(crate) struct TrialTerms {
     /// Whether the command needs the host-wide lock that keeps the commands of different rollouts
     /// from overlapping.
     pub(crate) is_exclusive: bool,
-    /// A receiver for newly rendered files, paired with the digest of the files being applied. If
-    /// files with a different digest arrive, the hook stops waiting for `verify`.
+    /// A receiver for newly rendered files, paired with the digest of the files being applied.
+    /// Files with a different digest supersede the change in progress, so the hook stops waiting
+    /// for `verify` when they arrive.
     pub(crate) renderings: Option<(watch::Receiver<Option<Prepared>>, String)>,
     /// The information that the cluster sent when it granted the turn, such as which services may
     /// be withdrawn. Empty below cluster version 6.
     pub(crate) granted: TurnTerms,
     /// The digest of the key values that last succeeded on all hosts of the rollout.
     pub(crate) proven: Option<String>,
-    /// Whether this rollback undoes a failed change. If so, it prefers the last files that
-    /// succeeded on all hosts to the last files that succeeded on this host.
+    /// Whether this rollback undoes a failed change, rather than replacing lost files. If so, it
+    /// prefers to restore the files that last succeeded on all hosts, because files that have
+    /// passed only on this host may still fail later.
     pub(crate) undoes_change: bool,
     /// Whether a rollback skips `verify`, because `verify` is known to fail even with the last good
     /// files.
@@ -75,11 +77,11 @@ pub(crate) struct Activation {
     process: TurnProcess,
     /// The host-wide lock that serializes the commands of different rollouts.
     lock: Option<Lock>,
-    /// The lock shared by all hooks whose `check` runs the same program, such as `nginx`. A hook
-    /// takes it before installing files for its `check`.
+    /// The lock shared by all hooks whose `check` runs the same program, such as `nginx`.
     ///
-    /// This hook holds the lock until its command ends, so that the command cannot load another
-    /// hook's unchecked files.
+    /// A hook takes the lock before it installs files for `check` to validate, and holds it until
+    /// its `command` ends. This keeps one hook's `command` from loading another hook's unchecked
+    /// files.
     pub(crate) service_lock: Option<Lock>,
     /// The outcome and output of the last failed command or `verify`. A success clears it.
     failure: Option<(Outcome, String)>,
@@ -118,9 +120,9 @@ impl Activation {
             return;
         }
 
-        // A turn can end early if the keys change and produce newer files. Do not count files as
-        // newer if they match the files on disk, as they do when the keys are reverted during a
-        // rollback. Counting them would abort the rollback's `verify`.
+        // Set `has_newer_files`, which can end the turn early, if a key change has produced
+        // different files. Ignore files that match those on disk, as happens when the keys are
+        // reverted during a rollback. Counting them as newer would abort the rollback's `verify`.
         let needs_no_write =
             |file: &Rendered| file.is_in_place() || is_left_alone(plan, record, file);
         let differ = |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(needs_no_write);
@@ -217,9 +219,9 @@ impl Attempt {
         let announced = list_announced(&self.client).await;
         let services = &self.record.services;
 
-        // Count the host as recovered if any one service is announced, because the missing services
-        // may belong to other hooks. Requiring all services would make this hook restart a working
-        // instance, which may be the last healthy instance of its service.
+        // Count the host as recovered if at least one service is announced, because the others may
+        // be down through another hook's fault. Returning false would rerun this hook's command,
+        // which could restart the last healthy instance of a service.
         services.is_empty() || services.iter().any(|service| announced.contains(service))
     }
 
@@ -253,10 +255,10 @@ impl Attempt {
     ) -> Result<(), ApplyError> {
         if !turn.is_withholding() {
             if !self.record.services.is_empty() {
-                // Tell the announcers that a turn is running, by writing a lease file that
-                // withdraws no service. Ignore an error, because the file has only one effect: an
-                // announcer that is stopped during the turn waits longer for an unreachable
-                // cluster.
+                // Write a lease file even though no service is withdrawn, because the file also
+                // tells the announcers that a turn is running. An announcer that is stopped during
+                // a turn tries longer to reach the cluster and remove its key. Ignore an error,
+                // because nothing else depends on this file.
                 let _ = self.withhold(Selection::default());
             }
             return Ok(());

@@ -58,9 +58,9 @@ pub(crate) struct TrialRecovery {
     /// The last successfully applied files, if they have yet to be saved to disk for a future
     /// rollback.
     pub(crate) unsaved: Option<FileSet>,
-    /// The files rendered from the last version of the keys that succeeded on all hosts. Set only
-    /// while a rollback restores these files. If `None`, a rollback restores the files that last
-    /// succeeded on this host.
+    /// The files that the running rollback restores, if they were rendered from the last key values
+    /// that succeeded on all hosts. `None` outside a rollback, or if the rollback restores the
+    /// files that last succeeded on this host.
     pub(crate) proven: Option<FileSet>,
     /// Open handles to the replaced files. They keep the files' disk blocks allocated, which
     /// reserves space for a rollback.
@@ -339,8 +339,8 @@ impl Attempt {
 
         let before = self.record.clone();
         let new = self.begin_replacing(change).await;
-        // On an error, restore `self.record`, the hook's recorded state. No output file has been
-        // permanently replaced yet, so the record must not call for a rollback.
+        // On an error, undo the changes that `begin_replacing` made to `self.record`. They could
+        // trigger a rollback, although no output file has been permanently replaced yet.
         let new = new.inspect_err(|_| self.record = before)?;
 
         match change.installed.take() {
@@ -517,7 +517,8 @@ impl Attempt {
 }
 
 /// Returns whether disk syncs, such as those of the state file and the new files, may run
-/// concurrently. Always false for a hook that may have to undo its change.
+/// concurrently. Always false for a hook with `check`, `verify`, rollback or `rollout`, because
+/// such a hook may have to undo its change.
 fn overlaps_disk_work(plan: &StatePlan) -> bool {
     // Limit the number of files, because concurrent syncing keeps up to three extra descriptors
     // open per file.
@@ -541,8 +542,8 @@ fn write_new(
     record: &RenderRecord,
     files: Vec<Rendered>,
 ) -> Result<Differing, WriteError> {
-    // Restore the old files first, in case an earlier attempt installed new files for the hook's
-    // `check` and failed to revert them.
+    // The hook's `check` runs with the new files temporarily in place. If an earlier attempt failed
+    // to put the old files back afterwards, do that first.
     restore_old_files(plan)?;
     plan.create_directories()?;
 

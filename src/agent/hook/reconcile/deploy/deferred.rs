@@ -43,7 +43,7 @@ pub(crate) fn open_replaced(plan: &StatePlan, new: &[NewFile]) -> Vec<File> {
 
 impl DeferredWork {
     /// Renames the new files over the old ones, and starts to sync their directories in the
-    /// background. This function does blocking I/O.
+    /// background. `replaced` comes from [`open_replaced`]. This function does blocking I/O.
     pub(crate) fn replace(new: &[NewFile], replaced: Vec<File>) -> Result<Self, WriteError> {
         let mut directories = Vec::new();
         for file in new {

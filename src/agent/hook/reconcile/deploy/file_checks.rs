@@ -15,7 +15,8 @@ use crate::agent::hook::reconcile::storage::unchecked::UncheckedFiles;
 use crate::agent::hook::shutdown::Stage;
 
 /// The timeout for acquiring the lock that serializes hooks whose `check` runs the same program.
-/// Without a timeout, hooks that wait for each other would deadlock.
+/// After this time, a hook proceeds without the lock, so that hooks that wait for each other cannot
+/// deadlock.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The polling interval while another hook holds a service's lock.

@@ -112,8 +112,9 @@ impl Observer {
         }
     }
 
-    /// Returns the current state of the services and the cluster. Systemd units are evaluated only after the hook's command,
-    /// because the command may legitimately stop and start them.
+    /// Returns the current state of the services and the cluster. Checks the services' systemd
+    /// units only if `is_after_command` is set, because the hook's command may legitimately stop
+    /// and start them.
     pub(crate) async fn observe(&mut self, is_after_command: bool) -> Observation {
         let mut observed = Observation::default();
         if self.services.is_empty() {
@@ -183,8 +184,9 @@ impl UnitHistory {
         } else if state.is_stopped() {
             UnitProgress::Stopped
         } else if state.is_starting() || state.has_failed() {
-            // Report `Starting` if the unit has failed but systemd has not stopped it. The hook's
-            // command may kill the service on purpose, and rely on `Restart=` to start it again.
+            // A unit that has failed but is not `is_stopped` may be about to restart, so report it
+            // as `Starting`. The hook's command may have killed the service on purpose, relying on
+            // `Restart=`.
             UnitProgress::Starting
         } else {
             UnitProgress::Running

@@ -59,9 +59,9 @@ impl Attempt {
                     .then(|| FileSet::load(&plan, &record).ok())?
             });
 
-            // A rollback normally needs last good files that differ from the new files. If the
-            // hook's definition has changed, allow a rollback even with identical files, because a
-            // rollback also returns to the previous definition's commands.
+            // A rollback is normally pointless if the last good files equal the new files. Allow it
+            // anyway if the hook's definition has changed, because a rollback also runs the
+            // previous definition's commands.
             let has_previous = good.is_some() && plan.find_previous(&record).is_some();
             let mut dests = plan.files.iter().map(|file| &file.dest);
             Ok(Comparison {
@@ -85,9 +85,9 @@ impl Attempt {
         let state = prepared.state.clone();
         let mut change = self.write_and_check(prepared).await?;
         if change.needs_command() {
-            // Another program has just changed one of the files, so do not mark `prepared` as
-            // applied. The hook will detect the external change the next time that it checks its
-            // files.
+            // The files on disk matched `prepared` a moment ago, so another program must have just
+            // changed one. Do not mark `prepared` as applied. The hook will detect the edit the
+            // next time that it checks its files.
             return Ok(());
         }
 
@@ -99,9 +99,10 @@ impl Attempt {
     /// Installs the newly rendered files, and runs the hook's command and `verify`. Returns false
     /// if there was nothing to do.
     ///
-    /// A hook with `verify`, rollback or `rollout` runs its commands even if no file has changed.
+    /// A hook with `verify`, rollback or `rollout` normally runs its commands even if no file has
+    /// changed.
     ///
-    /// If an error occurs once files may have been replaced, the command stays marked as pending,
+    /// If an error occurs once files may have been replaced, `record.is_command_pending` stays set,
     /// so that the next attempt runs the command.
     pub(crate) async fn try_state(
         &mut self,
@@ -145,8 +146,8 @@ impl Attempt {
         Box::pin(self.check_together(&mut change)).await?;
 
         // The hook may be resuming an interrupted change, for example because its command rebooted
-        // the host. Do not repeat a command that has already run, unless the hook has a `verify`
-        // that does not pass.
+        // the host. If the command has already run, skip it, provided that `verify` passes or the
+        // hook has no `verify`.
         let is_resumed =
             has_run && (self.plan.verify.is_none() || self.probe_service().await == Some(true));
         let mut activation = self.withdraw(terms, is_resumed).await?;
@@ -213,8 +214,9 @@ impl Attempt {
         }
 
         if self.plan.verify.is_some() {
-            // Skip the default `healthy-for` period, because the service is not restarted here. An
-            // explicit `healthy-for` setting still applies.
+            // Run only `verify`: passing `true` to `withdraw` skips both the withdrawal and the
+            // command. The service is not restarted, so wait for `healthy-for` only if the hook
+            // sets it explicitly.
             let terms = TrialTerms {
                 hold: self.plan.hook.healthy_for.unwrap_or_default(),
                 ..terms.clone()
@@ -352,8 +354,9 @@ impl Attempt {
         let record = self.record.clone();
         let unsaved = self.find_unsaved_files();
         let good = in_thread(move || {
-            // First revert any new files that a failed `check` left in place. Reverting them later
-            // would overwrite the good files that are restored below.
+            // The hook's `check` runs with the new files temporarily in place. If a failed check
+            // left them there, put the old files back first. Doing so later would overwrite the
+            // last good files, which are restored below.
             restore_old_files(&plan)?;
             let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
             Ok(good.without_edited(&plan, &record))

@@ -31,10 +31,10 @@ impl Attempt {
         self.recovery.withheld = Withheld::default();
     }
 
-    /// Lets the hook's withdrawn services be announced again after an attempt to apply a change.
+    /// Lets the services that the hook withdrew for a change be announced again.
     ///
-    /// If the hook names the services in its `services` setting, keeps them withdrawn until its
-    /// command has succeeded. Clients must not reach a service whose files are unverified.
+    /// Does nothing if the hook names them in its `services` setting and its command has not
+    /// succeeded yet. This keeps clients away from a service whose files are unverified.
     pub(crate) fn release_unless_pending(&mut self) {
         if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
             self.release_services();
@@ -44,8 +44,9 @@ impl Attempt {
     /// Takes over or releases any lease file that the hook left behind before it restarted. The
     /// file tells announcers not to announce the hook's services.
     ///
-    /// Keeps the lease if the hook withdraws its services during a change, and its command has yet
-    /// to succeed. Clients must not reach a service whose files are unverified.
+    /// Takes the lease over if the hook's command is still pending, and the hook is configured to
+    /// withdraw its services during a change. This keeps clients away from a service whose files
+    /// are unverified.
     pub(crate) fn inherit_lease(&mut self) {
         if self.plan.withholds() && self.record.is_command_pending {
             let selection = Selection {

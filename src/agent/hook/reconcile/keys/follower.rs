@@ -50,7 +50,8 @@ pub(crate) struct FeedState {
     /// The store index up to which the changes of the watched keys have been received.
     pub(crate) index: u64,
     /// The index of the last watch event that was skipped because a full read of the keys already
-    /// included its change. A skipped event does not advance `version`.
+    /// included its change. A skipped event does not advance `version`, but hooks must still report
+    /// its index as applied, because an announcer may be waiting for it.
     pub(crate) overtaken: u64,
     /// The index from which the keys have been followed without interruption.
     pub(crate) start: u64,
@@ -85,11 +86,13 @@ pub(crate) struct Follower {
     /// the latest interruption.
     start: u64,
     waiting: Vec<TreeRequest>,
-    /// The time of the next check on whether the watches have caught up. They must reach the index
-    /// at which the next snapshot of the keys is taken.
+    /// The time at which to ask the members whether the watches have caught up. A snapshot of the
+    /// keys cannot be taken until every watch has delivered its events up to the index
+    /// `replica.barrier`.
     probe_at: Instant,
-    /// The deadline for all watches to reach the index of the pending snapshot of the keys. If a
-    /// watch misses the deadline, the keys are reread from the cluster instead.
+    /// The deadline for all watches to catch up to `replica.barrier`, the store index at which the
+    /// next snapshot of the keys is taken. After the deadline, the keys are reread from the cluster
+    /// instead.
     settle_by: Instant,
     list_at: Instant,
 }
@@ -258,9 +261,9 @@ impl Follower {
     /// Brings the local copy of the keys up to date after all `watches` have connected. `index` is
     /// the store index at which the last one connected.
     ///
-    /// A running v3 watch keeps its key range even if the user's permissions change. Returns
-    /// `Break` if that range no longer matches the readable keys, so that the watch must be
-    /// restarted.
+    /// Returns `Break` if the caller must restart the watches. This happens if a v3 watch's key
+    /// range no longer matches what the user may read, since a running watch cannot change its
+    /// range.
     async fn catch_up(
         &mut self,
         index: u64,
@@ -425,16 +428,19 @@ impl Follower {
         let (member, _) = watched.max_by_key(|(_, part)| part.tree.index)?;
         let status = fetch_status(&self.client, member.as_ref()?).await.ok()?;
 
-        // Return the index only if the server is oxetcd. Before taking the snapshot, the hook must
-        // ask whether the watches have received all events up to this index. Other etcd
+        // Return the index only if the server is oxetcd. Before the snapshot is taken, `probe` asks
+        // the server whether the watches have received all events up to this index. Other etcd
         // implementations cannot answer that, and may lose events. For them, `None` makes the
         // caller reread all keys instead.
         (status.is_oxetcd && status.index >= at_least).then_some(status.index)
     }
 
-    /// Checks whether each watch has delivered all events up to `barrier`, the index at which the
-    /// next snapshot of the keys is taken. For a watch that has not reached that index, asks its
-    /// member whether any events are in flight.
+    /// Checks whether each watch has delivered all events up to `replica.barrier`, the index at
+    /// which the next snapshot of the keys is taken.
+    ///
+    /// A watch that is behind that index may simply have had no events, so this asks a member
+    /// whether any are in flight. Rereads the keys if that request fails, or if the events do not
+    /// arrive by `settle_by`.
     async fn probe(&mut self) -> Result<(), Box<KeyReadError>> {
         let Some(barrier) = self.replica.barrier else {
             return Ok(());

@@ -86,7 +86,8 @@ impl Replica {
     /// so far.
     ///
     /// Discards any buffered watch events, because `trees` already has their changes. Returns the
-    /// highest index among those events, so that the hook can still report that index as applied.
+    /// highest index among the discarded events. The hook must still report that index as applied,
+    /// because an announcer may be waiting for it.
     pub(crate) fn replace(&mut self, trees: Vec<Tree>) -> Option<u64> {
         for (part, tree) in self.parts.iter_mut().zip(trees) {
             part.reached = tree.index;
@@ -115,9 +116,9 @@ impl Replica {
                 // Drop events at or below `part.reached`, because the tree is already up to date at
                 // that revision.
                 //
-                // `reached` can be ahead of the watch, because it also advances when a query to the
-                // member shows that the keys are unchanged. That query misses a key that was
-                // created and deleted again, but the watch still delivers both events.
+                // Such events can arrive because `reached` also advances without the watch, when a
+                // query to the member finds the keys unchanged. If a key was created and deleted
+                // before that query, the watch may deliver both events afterwards.
                 events.retain(|event| revision_of(event) > part.reached);
 
                 let due = events.partition_point(|event| revision_of(event) <= limit);
@@ -159,8 +160,9 @@ impl Replica {
         self.lift_barrier()
     }
 
-    /// Stops buffering the changes that are newer than the index in `barrier`. Returns the buffered
-    /// changes, which the caller must apply.
+    /// Clears `barrier`, the index at which a snapshot of the keys was being taken. Returns the
+    /// later changes that were buffered to keep them out of that snapshot. The caller must apply
+    /// them.
     pub(crate) fn lift_barrier(&mut self) -> Vec<(usize, Changes)> {
         self.barrier = None;
         std::mem::take(&mut self.held)

@@ -20,12 +20,11 @@ use crate::fleet::rollout::View;
 enum PastSource {
     /// The store's own history of v2 events or v3 revisions.
     Store,
-    /// The store's history at a later index, for when it no longer reaches back to the wanted
-    /// index.
+    /// A fallback for when the store's history no longer reaches back to the wanted index.
     ///
-    /// Among the existing keys that were modified after the wanted index, this finds the oldest
-    /// modification, and reads all keys as they were just before it. The result is a guess, so
-    /// `read_past` checks it against the wanted digest.
+    /// It reads the keys at a later index at which they probably still had the wanted values: just
+    /// before the next write, judging by the modification indices of the existing keys. `read_past`
+    /// checks this guess against the wanted digest.
     RecentStore,
     /// The audit log that `etcdctl history` shows. It covers only some prefixes.
     History,
@@ -49,8 +48,9 @@ pub(crate) async fn read_past(
     ] {
         let mut parts = present.clone();
         for (part, subject) in parts.iter_mut().zip(subjects) {
-            // If rewinding fails, keep going with the keys as they are, because they may be
-            // unchanged since `wanted.index`. The digest comparison below rejects a wrong result.
+            // Ignore a failure to reconstruct the earlier keys. If nothing has changed since
+            // `wanted.index`, the current keys are already correct. The digest comparison below
+            // rejects a wrong result.
             let _ = timeout(
                 SETTLE_MAX,
                 rewind(client, subject, part, source, wanted.index),

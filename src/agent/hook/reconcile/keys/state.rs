@@ -1,7 +1,8 @@
 //! Reads all keys of a hook as one consistent snapshot.
 //!
-//! In v3, all ranges are read at one revision. v2 cannot read at a past index, so each watched key
-//! is listed separately. The earlier listings are then brought up to the index of the last listing.
+//! In v3, all ranges are read at one revision. v2 cannot read at a past index, so the listings of
+//! the watched keys may be at different indices. Each older listing is brought up to the newest
+//! index by replaying events, or by checking that its keys have not changed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,11 +30,11 @@ pub(crate) const SETTLE_MAX: Duration = Duration::from_secs(3);
 /// The maximum number of attempts to read several keys consistently, at the same store index.
 const ATTEMPTS_MAX: usize = 8;
 
-/// The number of attempts at a consistent read that use event replay.
+/// The number of attempts in which `read_parts` replays events to get a consistent snapshot.
 ///
-/// Each watched key is read separately, so the results may be at different store indices. The first
-/// attempts bring the older results up to date by replaying events. Later attempts instead read
-/// those keys again, and check that they have not changed.
+/// Each watched key is read separately, so the results may be at different store indices. Replaying
+/// brings the older results up to date. Later attempts instead check with a second read that the
+/// older results are still current.
 const REPLAYS_MAX: usize = 2;
 
 #[derive(Debug, thiserror::Error)]
@@ -137,9 +138,10 @@ pub(crate) async fn read_part(
 /// consistent snapshot. Their indices can differ, because they were read one after another. On
 /// failure, returns the watched key of the tree that could not be updated.
 ///
-/// Normally replays the events that a tree has missed. The caller sets `may_compare` once replaying
-/// has failed. Each tree is then reread instead, and must be unchanged. Rereading needs no events,
-/// but misses a key that was created and deleted between the two reads.
+/// Normally replays the events that a tree has missed. If that keeps failing, the caller sets
+/// `may_compare`. This function then only advances a tree's index, after a second read has shown
+/// that the tree is still current. That check misses a key that was created and deleted between the
+/// two reads.
 async fn align<'s>(
     client: &Arc<Client>,
     subjects: &'s [Subject],

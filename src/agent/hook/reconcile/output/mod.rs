@@ -90,8 +90,9 @@ impl WriteError {
 #[derive(Debug)]
 pub(crate) struct NewFile {
     pub(super) dest: PathBuf,
-    /// The new file's temporary path. The path goes through the directory descriptor in `old`, so
-    /// this field must be dropped before `old`.
+    /// The new file's temporary path, resolved through the directory descriptor in `old`. Dropping
+    /// this field deletes the file, which needs that descriptor. So this field must be declared
+    /// before `old`.
     temporary: TempPath,
     /// The path of the old file, relative to an open directory descriptor. The descriptor keeps
     /// another user from redirecting the path by replacing the directory.

@@ -65,17 +65,18 @@ pub(crate) struct SourceCheck {
     /// The sequence number of the latest request from `etcdctl rollout wait` that this hook has
     /// answered, by rereading its file and keys.
     pub(crate) confirmed: u64,
-    /// Whether the hook has left the latest request from `rollout wait` unconfirmed. This happens
-    /// if the hook file on disk differs from the running version.
+    /// Whether `etcdctl rollout wait` has asked the hook to confirm that it is up to date, but the
+    /// hook file on disk differs from the running version.
     pub(crate) is_outdated: bool,
 }
 
 impl SourceCheck {
-    /// Hashes the hook's settings and templates. Also confirms to `rollout wait` that the hook is
-    /// up to date, unless the hook file has changed on disk.
+    /// Hashes the hook's settings and templates, and decides whether the hook can confirm to
+    /// `etcdctl rollout wait` that it is up to date. It cannot if the hook file on disk differs
+    /// from the running version.
     ///
-    /// `probe` is the number of the latest confirmation request from `rollout wait`. `confirmed` is
-    /// the number of the last request that the hook has confirmed.
+    /// `rollout wait` asks for that confirmation with numbered requests. `probe` is the latest
+    /// request, and `confirmed` is the last one that the hook has answered.
     pub(crate) fn run(plan: &StatePlan, probe: u64, confirmed: u64) -> Self {
         // Use a constant digest if the hook's definition is stored in a key. Edits to that
         // definition are already detected as key changes.
@@ -188,8 +189,11 @@ async fn try_prepare(
     .await
 }
 
-/// Renders templates in the sandbox process. Also maintains `plan.order_verdicts`, a cache of
-/// whether each template's output depends on the key order in mappings.
+/// Renders templates in the sandbox process.
+///
+/// Passes the cache `plan.order_verdicts` to the sandbox, and stores the updated cache afterwards.
+/// The cache avoids rendering a template twice to learn whether the order of mapping entries
+/// affects its output.
 async fn run_job(
     plan: &StatePlan,
     mut job: Job,

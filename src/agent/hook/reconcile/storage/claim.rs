@@ -1,5 +1,5 @@
-//! Prevents two hooks from writing the same file. The lock files are in the shared state directory,
-//! so this also works across processes.
+//! Prevents two hooks from writing the same output file, by means of lock files. The lock files are
+//! in the state directory that the hooks share, so they also exclude hooks in other processes.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -37,12 +37,12 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     claims.collect()
 }
 
-/// Marks the hook's command as pending if the hook was renamed while that command was still
-/// pending. Without this, the renamed hook could find its files up to date, skip the command, and
-/// leave the service down. Applies only to hooks that are defined in keys.
+/// Carries `is_command_pending` over to a renamed hook from the state file of its old name. Without
+/// this, the renamed hook could find its files up to date, skip the command, and leave the service
+/// down. Applies only to hooks that are defined in keys.
 ///
-/// Call this before [`claim`], which overwrites the hook's old name in the lock files. `record` is
-/// saved at once, because the rename cannot be detected after that.
+/// The old name is read from the lock files of the hook's outputs, so call this before [`claim`]
+/// overwrites it. Saves `record` at once, because the rename cannot be detected again later.
 pub(crate) fn inherit_pending_command(
     plan: &StatePlan,
     file: &RecordFile,

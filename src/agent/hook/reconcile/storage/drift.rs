@@ -23,8 +23,9 @@ pub(crate) struct DriftDetector {
     signature: Signature,
     /// The digest that each output file was expected to have at the last inspection.
     written: BTreeMap<PathBuf, String>,
-    /// The output files that have existed at some point since the hook started. Each maps to
-    /// whether the file has been seen with its configured `mode` and `owner`.
+    /// The output files that have existed at some point since the hook started. The flag says
+    /// whether the file has been seen with its configured `mode` and `owner`. Only then is a wrong
+    /// mode or owner reported as another program's change.
     seen: BTreeMap<PathBuf, bool>,
     /// Whether a call of [`correct_attributes`] is due, to restore the files' mode and owner. Set
     /// when `inspect` finds a file that another program has changed.
@@ -45,9 +46,9 @@ impl DriftDetector {
         record: &RenderRecord,
         now: u64,
     ) -> BTreeMap<PathBuf, ForeignChange> {
-        // A wrong mode or owner is reported only if the file had the configured ones earlier
-        // (`had_attributes`). Clear that flag for each file that the hook has rewritten. A rollback
-        // may restore an older mode, which must not be reported as another program's change.
+        // Clear `had_attributes` for each file that the hook has rewritten, because a rollback may
+        // have restored an older mode. While that flag is set, a mode or owner that differs from
+        // the hook's settings is blamed on another program.
         for (dest, had_attributes) in &mut self.seen {
             *had_attributes &= self.written.get(dest) == record.files.get(dest);
         }
@@ -107,8 +108,9 @@ impl DriftDetector {
             return Some(Deviation::Content(content));
         }
 
-        // Report a wrong mode or owner only if the file had the right ones earlier. If it never had
-        // them, the mismatch may come from an edit of the hook's `mode` or `owner` setting.
+        // Report a wrong mode or owner as drift only if the file matched the hook's `mode` and
+        // `owner` earlier. If it never matched, someone may have edited those settings rather than
+        // the file.
         (*had_attributes && !has_attributes).then_some(Deviation::Attributes)
     }
 
@@ -153,9 +155,9 @@ pub(crate) fn correct_attributes(
             continue;
         }
 
-        // Skip the file if the hook's `mode` or `owner` setting has changed since the file was last
-        // applied successfully. The new setting may have failed and been rolled back, and
-        // correcting the file would apply it again.
+        // If the hook can roll back, skip a file whose `mode` or `owner` setting differs from the
+        // file's last good version. That setting may have caused a rollback, and
+        // `correct_attributes` would apply the setting again.
         if !plan.rolls_back || !FileSet::has_other_attributes(plan, file) {
             result = result.and(output::correct_attributes(
                 &file.dest, file.mode, file.owner,
@@ -176,8 +178,9 @@ pub(crate) fn list_drift(record: &RenderRecord) -> Vec<Drift> {
     changes.collect()
 }
 
-/// Decides which edit by another program to keep on record for a file. `known` is the edit recorded
-/// so far, and `found` is the edit now seen on disk.
+/// Returns the updated record of how another program has edited one of the hook's files. `known` is
+/// the edit recorded so far, and `found` is the edit now seen on disk. `leaves_edits` is true if
+/// the hook sets `drift: report`.
 fn merge(
     known: Option<ForeignChange>,
     found: Option<ForeignChange>,

@@ -82,9 +82,9 @@ impl FileSet {
             .retain(|dest, _| plan.files.iter().any(|file| file.dest == *dest));
         set.complete(plan, record)?;
 
-        // The saved copies of the last good files can be stale if the disk was full after the last
-        // successful change. Detect that with the digests in the state file, and use the installed
-        // files instead if they match those digests.
+        // `set`, the saved copy of the last good files, can be stale if the disk was full after the
+        // last successful change. `record.files` has the correct digests. If the installed files
+        // match those digests and `set` does not, use the installed files.
         if !record.is_command_pending
             && !set.has_digests(&record.files)
             && let Ok(present) = Self::capture(plan)
@@ -117,8 +117,8 @@ impl FileSet {
         write().map_err(|error| WriteError::new(&path, error))
     }
 
-    /// Reads from disk each output file that is not in this set yet. If an unfinished change has
-    /// already replaced the file, reads the file's backup instead.
+    /// Completes this set of rollback files, by reading from disk each output file that the set
+    /// lacks. If an unfinished change has already replaced a file, reads the file's backup instead.
     fn complete(&mut self, plan: &StatePlan, record: &RenderRecord) -> Result<(), WriteError> {
         self.format = FORMAT;
         for file in &plan.files {
@@ -191,15 +191,14 @@ impl FileSet {
         self.lineage.add_state(state);
     }
 
-    /// Discards the older set of files that is saved alongside the last good files, unless a
-    /// rollback could use it. The older set exists because the last good files may have succeeded
-    /// only on this host.
+    /// Discards the older of the two saved sets of rollback files, unless it is still needed. A
+    /// hook saves an older set because its last good files may have succeeded only on this host.
     ///
-    /// The older files are kept only if both conditions hold:
+    /// The older set is kept only if all these conditions hold:
     ///
-    /// - They were rendered from `proven`, the version of the keys that succeeded on all hosts, and
-    ///   the last good files were not.
-    /// - They differ from `wanted`, the files about to be applied.
+    /// - It was rendered from `proven`, the version of the keys that succeeded on all hosts.
+    /// - The last good files were not rendered from `proven`.
+    /// - The older set differs from `wanted`, the files about to be applied.
     pub(crate) fn keep_proven(&mut self, proven: Option<&str>, wanted: &BTreeMap<PathBuf, String>) {
         self.lineage.keep_proven(proven);
         if self

@@ -1,8 +1,9 @@
-//! Keeps the files that last succeeded on all hosts of a rollout, as a rollback target.
+//! Keeps an older set of a hook's rendered files, so that a rollback can restore the version that
+//! last succeeded on all hosts. That version is called *proven*.
 //!
-//! Files that have passed verification on one host may still fail later, so the host keeps an older
-//! version too. At its next turn, the host learns which version is *proven*, meaning that it has
-//! succeeded on all hosts. The host then discards the older version if no rollback needs it.
+//! This host's last good files are not enough, because they may still fail later in the rollout. At
+//! its next turn, the host learns which version is proven, and discards the older set unless a
+//! rollback needs it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,8 +17,9 @@ const VERSIONS_MAX: usize = 16;
 /// The content of each file, in base64.
 pub(crate) type Contents = BTreeMap<PathBuf, String>;
 
-/// The versions of the keys that produce a hook's last good files, and optionally one older set of
-/// files to roll back to.
+/// The data that lets a hook roll back to the files that last succeeded on all hosts. Those may be
+/// older than this host's last good files, so one older set of files can be kept. Each set is
+/// identified by the versions of the keys that render to it.
 ///
 /// Releases older than 0.4.0 ignore this data, and drop it when they save.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,8 +40,9 @@ impl Lineage {
         self.values.is_empty()
     }
 
-    /// Records that the last good files were replaced. Keeps their old `contents` for a later
-    /// rollback, unless an even earlier version is already kept.
+    /// Records that a successful change has replaced the last good files. Saves the replaced files'
+    /// `contents` in `self.earlier`, unless that is already set. A rollback may need them, because
+    /// the new files may have succeeded only on this host.
     pub(crate) fn replace_files(&mut self, contents: Contents) {
         let values = std::mem::take(&mut self.values);
         if self.earlier.is_none() && !values.is_empty() {
@@ -56,11 +59,12 @@ impl Lineage {
         self.values.truncate(VERSIONS_MAX);
     }
 
-    /// Discards `self.earlier`, an older set of rendered files, unless a rollback needs them.
+    /// Discards `self.earlier`, the rendered files from before this host's last good files, unless
+    /// a rollback may need them.
     ///
-    /// A rollback may have to restore the version of the keys that last succeeded on all hosts.
-    /// `state` is the digest of that version. The older files are needed if they match that
-    /// version, and this host's last good files do not.
+    /// A rollback may have to restore the key values that last succeeded on all hosts, whose digest
+    /// is `state`. So `self.earlier` is kept if it matches those values and the last good files do
+    /// not.
     pub(crate) fn keep_proven(&mut self, state: Option<&str>) {
         let is_proven =
             |values: &[String]| state.is_some_and(|state| values.contains(&to_values(state)));
@@ -74,8 +78,9 @@ impl Lineage {
         }
     }
 
-    /// Returns the older set of files that was kept for a rollback, with a `Lineage` that records
-    /// which versions of the keys produce those files. Returns `None` if no older set was kept.
+    /// Returns the files that preceded the hook's last good files, or `None` if they were not kept
+    /// for a rollback. The returned `Lineage` lists the versions of the keys that produce the
+    /// returned files.
     pub(crate) fn into_earlier(self) -> Option<(Self, Contents)> {
         let EarlierFiles { values, contents } = self.earlier?;
         Some((
@@ -88,8 +93,9 @@ impl Lineage {
     }
 }
 
-/// Returns the first of the two digests in a `View::state` string. Unlike the second digest, it
-/// ignores empty directories, about which hosts may disagree. See `View::has_values_of`.
+/// Extracts the digest of the keys and values from a `View::state` string, which has the form
+/// `<values>+<listing>`. The `<listing>` digest is dropped because it also covers empty
+/// directories, about which hosts may disagree. See `View::has_values_of`.
 fn to_values(state: &str) -> String {
     state.split('+').next().unwrap_or_default().to_owned()
 }

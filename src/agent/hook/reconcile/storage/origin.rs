@@ -22,8 +22,9 @@ use crate::util::user_file::excerpt;
 /// The version of the `NAME.origin` file format.
 const FORMAT: u32 = 1;
 
-/// The maximum number of key names recorded per watched subtree. For a larger subtree, an evenly
-/// spaced sample is recorded.
+/// The maximum number of key names that `Origin` records per watched subtree. For a larger subtree,
+/// it records an evenly spaced sample. If the cluster is replaced, the hook uses the names to check
+/// whether the new cluster has its keys.
 const KEYS_MAX: usize = 1000;
 
 /// The cluster and the keys from which a hook last rendered its files.
@@ -37,7 +38,8 @@ pub(crate) struct Origin {
 
 impl Origin {
     /// Saves the ID of the cluster that `tree` was read from, and a sample of the tree's key names.
-    /// Skips the write if both are unchanged.
+    /// With these, the hook can later detect that the cluster was replaced by one that lacks its
+    /// keys. Skips the write if nothing has changed.
     pub(crate) fn save(plan: &StatePlan, tree: &Tree) -> io::Result<()> {
         let sample = tree.parts().iter().flat_map(|part| {
             let keys = part.list_keys();
@@ -67,10 +69,11 @@ impl Origin {
     }
 }
 
-/// Returns the reason why the hook must pause instead of applying `tree`, if any. That can happen
-/// when the cluster was replaced by one that lacks the hook's keys.
+/// Returns why the hook must pause instead of applying the keys in `tree`, or `None` if it may
+/// proceed. A hook pauses if its cluster was replaced by one that lacks the hook's keys.
 ///
-/// `files` holds the files rendered from `tree`, or `None` if rendering failed.
+/// `files` holds the files rendered from `tree`, or `None` if rendering failed. No pause is needed
+/// if they would change nothing on disk.
 pub(crate) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]>) -> Option<Hold> {
     if !plan.has_templates() {
         return None;
@@ -106,13 +109,13 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
     let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
     let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
     // The cluster was replaced, so the hook must pause until the keys that it used before are back.
-    // One of those keys is enough evidence in either of two cases:
+    // Normally it waits for all of them, because announcers rewrite their keys one by one, and a
+    // load balancer must not get a partial backend list.
+    //
+    // Finding just one of those keys is enough in two cases:
     //
     // - The key has no TTL or lease, so an operator must have written it.
-    // - The cluster received all its keys at once, for example from a backup.
-    //
-    // In other cases the hook must wait for every key. Announcers rewrite their keys one by one,
-    // and a load balancer must not get a partial backend list.
+    // - The cluster received all its keys at once, for example from a backup (`is_successor`).
     let suffices = |key: &str| tree.is_permanent(key) || is_successor && tree.find(key).is_some();
 
     let hold = Hold {
@@ -121,8 +124,7 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
     };
     let Some(origin) = origin else {
         // Releases up to 0.2.0 did not record which keys the hook used, so there is no list of keys
-        // to wait for. Keep the hook paused until any one of its watched keys meets either of the
-        // two conditions above.
+        // to wait for. Keep the hook paused (`hold`) until any watched key satisfies `suffices`.
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
 

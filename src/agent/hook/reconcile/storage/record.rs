@@ -73,8 +73,8 @@ pub(crate) struct RenderRecord {
     /// Releases older than 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) verified: Option<String>,
-    /// The digest of the hook's file and local templates at the hook's last success. Releases older
-    /// than 0.4.0 ignore this field.
+    /// The digest of the hook file and its local templates when they were last applied
+    /// successfully, used to detect an edit. Releases older than 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) sources: Option<String>,
     /// The digest of the hook's command and checks at their last successful run. Releases older
@@ -134,13 +134,12 @@ impl RenderRecord {
     }
 
     /// Updates the record to match the hook's current settings, which may have been edited since
-    /// the record was saved.
+    /// the record was saved. In particular:
     ///
-    /// A hook with `verify`, rollback or `rollout` uses format 2 of the state file, and any other
-    /// hook uses format 1.
-    ///
-    /// Also removes any files saved for a rollback, if rollback is now off or the record was in
-    /// format 1.
+    /// - Selects the state file's format: 2 for a hook with `verify`, rollback or `rollout`, and 1
+    ///   for any other hook.
+    /// - Deletes the files saved for a rollback if rollback is off now, or if the record was saved
+    ///   in format 1, and so without rollback.
     pub(crate) fn adapt(&mut self, plan: &StatePlan) -> Result<(), StateError> {
         let had_good = plan.good_path().exists();
         if self.format.is_none() || !plan.rolls_back {
@@ -154,9 +153,9 @@ impl RenderRecord {
         }
         self.format = plan.is_guarded().then_some(FORMAT);
 
-        // Discard the saved progress of an unfinished change if the new settings cannot use it:
-        // rollback was turned off, or the hook no longer has `verify`, rollback or `rollout`. A
-        // pending command is recorded separately, and still runs.
+        // Discard the saved progress of an unfinished change if the hook's new settings cannot use
+        // it: either rollback was turned off, or none of `verify`, rollback and `rollout` is left.
+        // A pending command still runs, because `is_command_pending` records it separately.
         if !plan.is_guarded() || had_good && !plan.rolls_back {
             self.progress = None;
         }
@@ -249,12 +248,15 @@ pub(crate) struct RecordFile {
 impl RecordFile {
     /// Locks and reads the hook's state file, which records what the hook last applied.
     ///
-    /// Starts a fresh record if the file is damaged, or if the hook now watches a different `key`.
-    /// The hook then finds out what has changed by comparing its rendered files with those on disk.
+    /// - If the file is damaged, starts a fresh record.
+    /// - If the hook now watches a different `key`, also starts a fresh record, but a pending
+    ///   command stays pending.
+    /// - As an exception, a hook that is defined in the cluster keeps its record if the new `key`
+    ///   is in the same keyspace. The record holds the hook's previous definition, which a rollback
+    ///   needs.
     ///
-    /// After a change of `key`, a command that has yet to succeed stays pending. If the hook's
-    /// definition is stored in the cluster and the keyspace is unchanged, the whole record is kept,
-    /// because a rollback needs the previous definition in it.
+    /// With a fresh record, the hook detects changes by comparing its rendered files with those on
+    /// disk.
     ///
     /// # Errors
     ///
@@ -269,9 +271,9 @@ impl RecordFile {
         }
         let mut record: RenderRecord = serde_json::from_value(json).unwrap_or_default();
 
-        // If a hook stored in the cluster now watches a different key of the same keyspace, keep
-        // its record and update only the key. The reset below would lose the hook's previous
-        // definition, which a rollback needs.
+        // If the hook now watches a different key, its record is normally reset below. Avoid the
+        // reset if the hook's definition is stored in the cluster and the keyspace is unchanged.
+        // `record.hook` then holds the previous definition, which a rollback needs.
         if record.hook.is_some() && record.key.starts_with("v3:") == key.starts_with("v3:") {
             record.key = key.to_owned();
         }
@@ -314,9 +316,10 @@ impl RecordFile {
                 Some(Progress::Settled | Progress::Undone { .. })
             );
         match replace_file(&self.path, &text) {
-            // Overwrite the state file in place if the disk is full, because the host cannot end
-            // its rollout turn until the file is saved. A torn write is tolerable, because a
-            // damaged state file is treated as missing.
+            // The disk is too full for an atomic replacement, which needs a second file. Overwrite
+            // the state file in place, because the host cannot end its rollout turn until the file
+            // is saved. A torn write is tolerable, because a damaged state file is treated as
+            // missing.
             Err(error) if ends_change && atomic_file::is_full(&error) => {
                 atomic_file::overwrite_json(&self.path, &text)
                     .map_err(|_| error)?

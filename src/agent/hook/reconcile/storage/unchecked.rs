@@ -137,9 +137,9 @@ pub(crate) fn has_unchecked_files(plan: &StatePlan) -> bool {
     to_journal_path(plan).exists()
 }
 
-/// Restores the old files that were temporarily replaced to run the hook's `check`. The journal
-/// `NAME.unchecked` lists those files. Returns whether the journal existed. Safe to repeat after a
-/// crash.
+/// Restores the old files after new ones were installed provisionally for the hook's `check`. A
+/// journal file, `<hook>.unchecked`, lists the files to restore. Returns whether the journal
+/// existed. Safe to repeat after a crash.
 pub(crate) fn restore_old_files(plan: &StatePlan) -> Result<bool, WriteError> {
     let path = to_journal_path(plan);
     let journal = match fs::read(&path).and_then(|bytes| Journal::parse(&bytes)) {

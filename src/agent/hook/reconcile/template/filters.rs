@@ -18,15 +18,15 @@ use super::{ansible, quote, trace};
 
 pub(crate) use super::text::{CHECKED, OPERAND};
 
-/// The name of the internal template function that fails for an undefined value. It is inserted
-/// around the subject of a slice, such as `x` in `x[1:]`.
+/// The name of an internal template function that returns its argument, but fails if the argument
+/// is undefined. A slice such as `x[1:]` is rewritten to `__defined(x)[1:]`.
 pub(crate) const DEFINED: &str = "__defined";
 
-/// The name of an internal template function that stores a flag, and returns the flag's previous
-/// value.
+/// The name of an internal template function that works around a MiniJinja bug: a loop's `else`
+/// block runs if the loop hits `break` on its first item.
 ///
-/// The flag records that a loop hit `break` on its first item. It is used to skip the loop's `else`
-/// block, which MiniJinja would wrongly run in that case.
+/// The function stores a flag that records such a `break`, and returns the flag's previous value.
+/// The `else` block is skipped if the flag was set.
 pub(crate) const BROKE: &str = "__broke";
 
 /// The filters that use their input as text. The input passes through [`as_text`] first.

@@ -47,8 +47,9 @@ pub(crate) fn find_bare_conditions(name: &str, text: &str) -> Vec<String> {
     warnings
 }
 
-/// Returns the operands of a condition that are a key's raw string value, without a conversion such
-/// as `| bool`. Looks inside `and`, `or`, `not` and parentheses.
+/// Returns the operands of a condition that test a key's value without a conversion such as `|
+/// bool`. The value is a string, so even "false" is truthy. Looks inside `and`, `or`, `not` and
+/// parentheses.
 fn find_bare<'t>(mut tokens: &'t [&'t str], variables: &BTreeSet<&str>) -> Vec<String> {
     let mut found = Vec::new();
     while !tokens.is_empty() {

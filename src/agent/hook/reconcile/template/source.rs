@@ -63,8 +63,8 @@ pub(crate) fn list_tags(text: &str) -> Vec<(usize, Vec<&str>)> {
     tags
 }
 
-/// Scans a template, and returns the snippets that add runtime checks to it, with their offsets.
-/// Calls `visit` with the start and end offsets of each tag's content.
+/// Scans a template, and returns the snippets of code to insert as runtime checks, each with its
+/// offset in `text`. Also calls `visit` with the start and end offsets of each tag's content.
 fn scan(text: &str, mut visit: impl FnMut(usize, usize)) -> Result<Insertions, TooComplex> {
     let mut insertions = Insertions::new();
     let mut blocks = Blocks::default();
@@ -219,8 +219,10 @@ struct Level {
     subject: Option<(usize, usize)>,
 }
 
-/// Adds runtime checks for one template tag to `insertions`. The tag's content starts at offset
-/// `at`. Returns the tag's end offset, or `None` if the tag is too complex.
+/// Finds where one template tag needs runtime checks, such as for undefined values, and adds the
+/// text of those checks to `insertions`. The tag's content starts at offset `at`.
+///
+/// Returns the tag's end offset, or `None` if an expression is too long or too deeply nested.
 fn instrument_tag(text: &str, mut at: usize, insertions: &mut Insertions) -> Option<usize> {
     let mut level = Level::default();
     let mut outer = Vec::<Level>::new();

@@ -68,7 +68,7 @@ pub(crate) fn find_control(text: &str) -> Option<char> {
 }
 
 /// Returns whether a template may print `value`. A string with line breaks or control characters
-/// may be printed only if it is marked as safe.
+/// must be marked as safe, so that a key's value cannot inject lines into the rendered file.
 pub(crate) fn is_printable(value: &Value) -> bool {
     value.is_safe() || value.as_str().and_then(find_control).is_none()
 }

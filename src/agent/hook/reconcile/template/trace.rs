@@ -199,9 +199,10 @@ pub(crate) fn find_origin(value: &Value) -> Origin {
             return origin.clone();
         }
 
-        // The lookups above identify a string by its memory address, so they miss copies. A macro
-        // or a `set` block returns such a copy, and marks it as safe. If a safe string equals the
-        // value of the most recently read key, assume that it came from that key.
+        // The lookups above identify a string by its memory address, so they miss the copy that a
+        // macro or a `set` block returns. Such a copy has Jinja's `safe` flag. If a string has that
+        // flag and equals the value of the most recently read key, assume that it came from that
+        // key.
         match trace.reads.get(&trace.latest) {
             Some(read) if value.is_safe() && read.value.trim() == text.trim() => {
                 Origin::from_key(&read.key)
@@ -222,10 +223,10 @@ pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     };
     TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
 
-    // Rebuild the value from `text`, whose address was just recorded. MiniJinja may have stored a
-    // short original inline, at a different address.
+    // Return `text` instead of `value`, because origins are looked up by address. The two addresses
+    // can differ, since MiniJinja stores short strings inline.
     //
-    // Do not rebuild a string that is marked `safe`, because that would drop the mark.
+    // Keep `value` if it is marked `safe`, because `text` lacks that mark.
     if value.is_safe() {
         value
     } else {
@@ -233,8 +234,9 @@ pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     }
 }
 
-/// Returns a copy of `text` that is marked as an intentional string, so that type checks accept it.
-/// The `string` filter uses this. The original is not marked, so its other uses are still checked.
+/// Returns a copy of `text` that is marked as an intentional string, for the `string` filter. Type
+/// checks then do not assume that a value such as `"10"` was meant as a number. The original is not
+/// marked, so its other uses are still checked.
 pub(crate) fn declare_text(text: &Value, mut origin: Origin) -> Value {
     let copy = match text.as_str() {
         Some(content) if text.is_safe() => Value::from_safe_string(content.to_owned()),
@@ -288,7 +290,8 @@ pub(crate) fn describe() -> Option<String> {
     (!keys.is_empty()).then(|| format!("last read: {}", keys.join(", ")))
 }
 
-/// Guesses which of the keys in `reads` is the origin of `text`. In order of preference, returns:
+/// Guesses which key `text` came from, so that a message can name that key. `reads` holds the keys
+/// that the template has read. In order of preference, returns:
 ///
 /// 1. The first key whose value contains `text`, literally or JSON-encoded.
 /// 2. The first key whose value contains a control character and is a substring of `text`.

@@ -52,8 +52,9 @@ fn find_succeeded<'a>(
 
     let mut passed = Vec::new();
     for (host, participant) in &rollout.participants {
-        // Skip hosts with faults that the change did not cause. Otherwise, no new version of the
-        // keys could count as successful while a single host is broken.
+        // A version of the keys counts as successful once all hosts have applied it. Skip hosts
+        // with faults that the change did not cause, so that one broken host does not keep every
+        // version from succeeding.
         let was_down = matches!(
             participant.watch,
             Some(Watch::Down {
@@ -67,9 +68,9 @@ fn find_succeeded<'a>(
                 participant.applied_index < Some(good.index) && !participant.has_passed_with(good)
             });
 
-        // Skip a hook that cannot run, so that the keys can count as successful without it. Do not
-        // skip it while a change is in progress, because the hook may just be restarting, and may
-        // yet try that change.
+        // Skip a hook that cannot run, so that a version of the keys can count as successful
+        // without that hook. Do not skip the hook while a key change is in progress, because it may
+        // just be restarting, and may still try that change.
         let is_unable = !has_open_change && hook.find_inability(participant, 0).is_some();
         let fault = find_service_fault(fleet.state, host, participant);
 

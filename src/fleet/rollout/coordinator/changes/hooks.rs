@@ -113,8 +113,9 @@ impl<'a> KnownHook<'a> {
         report.hook_keys.get(&self.group.hook)
     }
 
-    /// Returns whether this hook is still registered in its previous rollout. A hook's first
-    /// watched key identifies its rollout, so editing that key moves the hook to another rollout.
+    /// Returns whether an edit has moved this hook to another rollout, but the hook is still
+    /// registered in the old one. A hook moves if its definition names a different first watched
+    /// key, because that key identifies the rollout.
     pub(super) fn is_in_previous_rollout(&self) -> bool {
         if self.registered.is_some() || self.hook_key().is_none() {
             return false;
@@ -333,9 +334,12 @@ impl<'a> KnownHook<'a> {
     pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
         let (_, participant) = self.registered?;
 
-        // Continue only if the host still has the files from this change. That is so if its latest
-        // turn applied the change (`has_passed_turn`). It is also so if the host applied the change
-        // earlier, and then gave back another turn unused (`has_returned_turn`).
+        // Blame a failure on this change only if the host still has the files from it. There are
+        // two such cases:
+        //
+        // - `has_passed_turn`: the host applied the change in its latest turn.
+        // - `has_returned_turn`: the host applied the change in an earlier turn, and gave up its
+        //   latest turn without replacing the files.
         let has_passed_turn = participant.applied_index >= Some(participant.began_index);
         let has_returned_turn = !has_passed_turn
             && participant.state.phase() == Phase::Waiting
@@ -399,9 +403,9 @@ impl<'a> KnownHook<'a> {
             }
         }
 
-        // Also report `Halted` for a new host that, because of the halt, applies the last good
-        // values instead of this change. That host may retry the old values forever, and would
-        // otherwise keep the change pending.
+        // While this change is halted, a new host applies the last good values instead
+        // (`has_fallen_back`). Report that host as `Halted` too, because it may retry those values
+        // forever, which would keep the change pending.
         let is_change_halted = rollout
             .active_halt()
             .is_some_and(|halt| halt.view.index > since && !halt.is_of_file);

@@ -1,5 +1,5 @@
-//! Starts tracking new key changes: creates a record for each one that the history has gained since
-//! the coordinator's last decision.
+//! Reads new key changes from the change history, and creates the `ChangeRecord`s that track
+//! whether the hosts apply them successfully.
 
 use std::collections::BTreeMap;
 
@@ -82,8 +82,9 @@ pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
     drop_old_records(state);
 }
 
-/// Recomputes which hooks must apply each change in progress. Handles only the changes that were
-/// recorded while some hosts' reports were still missing.
+/// Recomputes which hooks must apply the changes in progress that have `lacks_reports` set. Those
+/// changes were recorded before all hosts had reported their hooks, so some hooks may have been
+/// missed.
 fn complete_coverage(state: &mut FleetState, fleet: FleetHooks<'_>, observed: &Observations<'_>) {
     let incomplete = fleet
         .state

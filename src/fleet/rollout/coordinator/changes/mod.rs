@@ -82,8 +82,8 @@ pub(super) fn observe(
     // A change may have just finished, so update each rollout's baseline: the last version of the
     // keys that succeeded on all hosts.
     //
-    // Do this before the next change starts. Between changes, the update ignores a hook that is
-    // unable to run. During a change, that hook would hold the baseline back.
+    // Do this now, before the next change starts. While a change is in progress, a single hook that
+    // cannot run keeps the baseline from advancing. Between changes, such a hook is ignored.
     if evidence.has_fresh_reports && state.changes != before.changes {
         baseline::advance(state, observed.hook_reports);
     }

@@ -67,8 +67,9 @@ impl<'a> FleetHooks<'a> {
         }
     }
 
-    /// Makes a change wait for the state hooks whose definitions it edits. Adds each such hook to
-    /// `record` once its host has loaded the hook from the defining key.
+    /// Adds state hooks to `record` if the recorded change edits their definitions, so that the
+    /// change's outcome waits for them. A hook is added only once its host has loaded it from the
+    /// edited key.
     pub(super) fn cover_loaded_hooks(self, record: &mut ChangeRecord) {
         let mut loaded = Vec::new();
 

@@ -34,8 +34,9 @@ pub(super) struct Inquiry {
     pub(super) suspects: Vec<Suspect>,
     /// The changes that have been undone, as (change, undo) pairs.
     undone: Vec<(KeyChange, KeyChange)>,
-    /// The store index just before the key that defines the hook was created. `None` if none of the
-    /// examined changes created that key.
+    /// The store index just before the key that defines the hook was created. Failures up to this
+    /// index are ignored, because they predate the current hook. `None` if none of the examined
+    /// changes created that key.
     added_after: Option<u64>,
 }
 
@@ -82,10 +83,10 @@ impl<'a> Incident<'a> {
             rollout.succeeded_index()
         };
 
-        // Find the index of the keys with which the hook failed. This is normally the halt's index.
-        // But if a hook that is stored in a key was removed and added again, the halt's index
-        // predates the removal. For hooks stored in keys, therefore prefer the index of the host's
-        // latest failure.
+        // Find the store index at which the hook failed, which is normally the index recorded in
+        // the halt. A hook that is defined in a key may since have been removed, been added again,
+        // and failed again. The halt keeps its old index in that case, so use the index of the
+        // host's latest failure.
         let mut index = halt.view.index;
         if let Some((_, participant)) = hook.registered
             && hook.hook_key().is_some()
@@ -106,8 +107,8 @@ impl<'a> Incident<'a> {
         }
     }
 
-    /// Returns the failure that a hook without `rollout` has reported in its status, if any.
-    /// Returns `None` for a hook with `rollout`.
+    /// Returns the failure in the hook's status report, if any. Returns `None` for a hook with the
+    /// `rollout` setting, whose failures are read from the rollout's records instead.
     pub(super) fn of_report(hook: KnownHook<'a>) -> Option<Self> {
         let reported = hook.reported?;
         let progress = &reported.progress;
@@ -128,8 +129,8 @@ impl<'a> Incident<'a> {
         })
     }
 
-    /// Creates an incident for a hook definition that the host has refused to load. `since` is the
-    /// index just before the definition changed.
+    /// Describes a host's refusal to load a hook definition as an `Incident`: a failure whose cause
+    /// is to be found. `since` is the store index just before the definition changed.
     ///
     /// Returns `None` if the definition was accepted, or is merely overridden by a local hook.
     pub(super) fn of_load(hook: KnownHook<'a>, since: u64) -> Option<Self> {
@@ -249,27 +250,27 @@ impl<'a> Incident<'a> {
         values.is_some_and(|values| values.before.is_none())
     }
 
-    /// Returns whether `change` created the hook's definition key, or updated the definition of a
-    /// hook that has no recorded success. If so, no earlier change can have caused the hook's
-    /// failure.
+    /// Returns whether `change` introduced this hook, in which case no earlier change can have
+    /// caused the hook's failure. A change introduces a hook by creating the key that defines it,
+    /// or by editing that key while the hook has no recorded success.
     fn is_introduced_by(&self, change: &KeyChange) -> bool {
         let Some(values) = self.hook.hook_key().and_then(|key| change.keys.get(key)) else {
             return false;
         };
 
-        // Also treat the hook as new if it has no recorded success (`baseline` is 0). An edit of an
-        // existing hook can cause that in two ways:
+        // Treat an edited hook like a newly created one if it has no recorded success (`baseline`
+        // is 0). An edited hook can lack that record for two reasons:
         //
-        // - The edit replaces the first watched key, which moves the hook to another rollout.
-        // - The edit fixes a definition that was rejected.
+        // - The edit replaced the first watched key, which moved the hook to another rollout.
+        // - The definition before the edit was rejected.
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }
 }
 
 impl Inquiry {
-    /// Returns whether a hook's failure at store index `index` no longer matters. That is so if the
-    /// keys then included a change that has since been undone, or if the hook has since been
+    /// Returns whether a hook's failure to apply the keys at store index `index` no longer matters.
+    /// That is so if those keys include a change that was later undone, or if the hook was later
     /// recreated.
     pub(super) fn is_outdated(&self, index: u64) -> bool {
         self.has_undone_change_at(index) || self.added_after >= Some(index)

@@ -88,9 +88,12 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Stops waiting once all pending hooks have been stalled for `STALL_LIMIT`. A hook whose
-    /// services are still unhealthy is marked `Failed`. A hook whose host sends no reports is
-    /// marked `Silent`.
+    /// Gives up on the hooks that have not finished the change, once all of them have been stalled
+    /// for `STALL_LIMIT`. A hook is stalled in two cases:
+    ///
+    /// - It has applied the change, but its services are not known to be healthy. It is marked
+    ///   `Failed`.
+    /// - It has not begun the change, and its host sends no reports. It is marked `Silent`.
     fn give_up_on_stalled(&self, results: &mut [HookResult], timers: &mut Timers) {
         let pending = Vec::from_iter(
             results
@@ -148,10 +151,12 @@ impl<'a> Judge<'a> {
             };
         };
 
-        // A later change has overwritten some or all of this change's keys, so this change normally
-        // ends as superseded. But if it is still the only suspected cause of a failure, its bad
-        // values were not among those overwritten. Report it as failed then, unless the later
-        // change has reverted one of its keys.
+        // `later` has overwritten some or all of this change's keys, so this change normally ends
+        // as superseded. Report it as failed instead if both conditions hold:
+        //
+        // - `later` has reverted none of this change's keys.
+        // - This change is still the only suspected cause of a failure, which means that `later`
+        //   left the bad values in place.
         if !later.is_reversal && self.is_sole_suspect(findings) {
             return self.describe_failure(results, findings);
         }

@@ -1,5 +1,5 @@
 //! Decides whether a requested turn, reboot or drain may begin. Also counts how often each queued
-//! request is overtaken by a later request.
+//! request is overtaken by later requests, so that the queue can keep it from starving.
 
 use std::collections::BTreeSet;
 
@@ -63,13 +63,15 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
 
     for ((host, group), is_ready) in queue.list_overtaken(id) {
         update_ticket(state, host, group, |ticket| match absent {
-            // The requester has timed out waiting for a host ahead of it in the queue. Drop this
-            // earlier request, because its host was free to begin and did not.
+            // The requester `id` has timed out waiting for the requests ahead of it, and overtakes
+            // them. Drop this overtaken request from the queue, because `host` was free to begin
+            // and did not.
             Some(_) if is_ready => None,
             // Keep this earlier request. It is blocked, so its host had no chance to begin.
             //
-            // Reset its `overtaken` count, because at `OVERTAKEN_MAX` later requests would have to
-            // wait for it. They could wait forever if it is blocked by a dead host.
+            // Reset `overtaken`, the number of later requests that have gone ahead of it. Once that
+            // number reaches `OVERTAKEN_MAX`, later requests must wait for this one, which a dead
+            // host may block forever.
             Some(_) => Some(Ticket::new(ticket.number)),
             None => Some(Ticket {
                 overtaken: ticket.overtaken.saturating_add(1).min(OVERTAKEN_MAX),
@@ -216,12 +218,12 @@ impl<'a> Queue<'a> {
             .collect()
     }
 
-    /// Lists the earlier, competing requests that would be overtaken if the request `id` were
-    /// granted now. The caller uses the list to limit how often a request is overtaken. Each
-    /// request is paired with `true` if it is ready to begin, or `false` if it is blocked.
+    /// Lists the competing requests that are ahead of request `id` in the queue. Granting `id` now
+    /// would overtake them, and the caller limits how often that may happen to a request.
     ///
-    /// A blocked request is listed only if it is the first of its rollout, and its blocker will
-    /// clear by itself.
+    /// - A request that is ready to begin is paired with `true`.
+    /// - A blocked request is paired with `false`. It is listed only if it is the first of its
+    ///   rollout, and its blocker will clear by itself.
     fn list_overtaken(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
         let Some(granted) = self
             .waiters

@@ -87,14 +87,12 @@ impl Queue<'_> {
         }
     }
 
-    /// Returns a longer-lasting blocker to report instead of `blocker`, if both of these conditions
-    /// hold:
+    /// Returns a second reason why the request `id` must wait, to report instead of `blocker`:
+    /// granting it would take down a service's last healthy instance. Looks for that reason only if
+    /// `blocker` is the turn of a host that keeps failing.
     ///
-    /// - The request `id` is waiting for a host that keeps failing to finish its turn.
-    /// - The request is also blocked because it would take down a service's last healthy instance.
-    ///
-    /// Without this check, two failing hosts could take turns forever, and the wait would never be
-    /// reported as stuck.
+    /// Waiting for another host's turn normally counts as temporary. But two failing hosts could
+    /// take turns forever, and the request would never be reported as stuck.
     fn find_hidden_blocker(&self, id: WaiterId<'_>, blocker: &Blocker) -> Option<Blocker> {
         let Blocker::Obstacle(Obstacle::Busy { host: holder, .. }) = blocker else {
             return None;
@@ -143,8 +141,9 @@ impl Queue<'_> {
             | Blocker::Canary { host } => !self.is_progressing(host),
 
             // A service has failed on a host that applied the change. Normally this blocker clears
-            // soon, because the rollout halts or the service recovers. Count it as stuck only if
-            // the service has also failed on hosts that have not applied the change.
+            // soon, because the rollout halts or the service recovers. But the rollout does not
+            // halt if the service is also failing on hosts without the change (`is_shared`), so
+            // count that case as stuck.
             Blocker::LostService { host, .. } => {
                 let updated = group.and_then(|group| self.state.participant(host, group));
                 updated.is_some_and(|updated| {

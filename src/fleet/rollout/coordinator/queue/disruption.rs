@@ -28,8 +28,9 @@ pub(super) struct Disruption<'a> {
     pub(super) hook: Option<Hook<'a>>,
     /// Whether the affected services were already down before the disruption began.
     pub(super) was_down: bool,
-    /// Whether this turn, drain or reboot may delay unrelated rollouts. False, for example, if
-    /// access control is on and the hook is authenticated neither as an enrolled host nor as root.
+    /// Whether the request for this turn, drain or reboot is trusted. Only a trusted request may
+    /// delay unrelated rollouts. For example, if access control is on, a hook must be authenticated
+    /// as an enrolled host or as root.
     pub(super) is_trusted: bool,
 }
 
@@ -65,8 +66,8 @@ pub(super) enum Rank {
     /// The host has rolled back a failed change, or is catching up on changes after a drain.
     First,
     Normal,
-    /// An operator has told the rollout to continue without the host, or the host is retrying after
-    /// a failure that was not blamed on the change.
+    /// The lowest priority. It applies if an operator has told the rollout to continue without the
+    /// host, or if the host is retrying after a failure that was not blamed on the change.
     Last,
 }
 
@@ -231,8 +232,9 @@ pub(super) fn list_waiters(state: &FleetState) -> Vec<Waiter<'_>> {
     waiters
 }
 
-/// Returns whether the services that the hook affects on `host` are down, or a service has failed
-/// since the host applied this rollout's change.
+/// Returns whether `host` should take its turn before healthy hosts. It should if the services that
+/// the hook affects there are down, or if one has failed since the host applied this rollout's
+/// change.
 pub(super) fn needs_repair(state: &FleetState, host: &str, participant: &Participant) -> bool {
     let has_lost_service = matches!(
         participant.watch,

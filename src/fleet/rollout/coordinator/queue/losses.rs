@@ -53,9 +53,11 @@ impl<'a> Safety<'a> {
         (!is_undo).then_some(loss)
     }
 
-    /// Returns a reason to wait if the requested change has already broken a service on another
-    /// host. Returns `None` while an affected service on the requesting host is down, because that
-    /// host needs an urgent repair.
+    /// Checks whether a host that is queued for a repair (`Rank::Down`) must wait. It must if the
+    /// change that it wants has already broken a service on another host.
+    ///
+    /// Skips the check while one of the hook's announced services on the requesting host is down,
+    /// because the repair is then urgent.
     fn check_repair(&self, planned: &Disruption<'a>) -> Option<Blocker> {
         let Hook {
             rollout,
@@ -70,10 +72,10 @@ impl<'a> Safety<'a> {
         let wants_other_values = !participant.has_passed_with(wanted);
 
         rollout.others(planned.host).find_map(|(host, updated)| {
-            // Check whether the other host has applied the change that this host wants. If the keys
-            // have changed, compare only their values, because they may render differently on each
-            // host. If they have not, as after a local edit, compare the rendered files and hook
-            // settings too.
+            // Check whether `host` has applied the change that `planned.host` wants. For a change
+            // of keys, compare only the values, because the rendered files may differ between
+            // hosts. For any other change, such as a local edit, compare the rendered files and
+            // hook settings too.
             let passed = updated.passed.as_ref()?;
             let has_change =
                 passed.is_like(wanted) || wants_other_values && passed.has_values_of(wanted);

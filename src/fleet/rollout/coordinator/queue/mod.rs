@@ -37,11 +37,11 @@ use crate::fleet::rollout::{
     Cause, Group, ListAnnounced, Obstacle, OutCause, QueuePlace, QueueStatus, TurnTerms,
 };
 
-/// The maximum number of times that a blocked request can be overtaken in the queue. After that,
-/// later requests must wait for it.
+/// The maximum number of later requests that may overtake a blocked request for a turn or reboot.
+/// The limit keeps the blocked request from starving.
 ///
-/// Without overtaking, a rollout that has queued a request for every host would delay all other
-/// rollouts.
+/// Overtaking is allowed so that a rollout with a queued request for every host does not delay all
+/// other rollouts.
 const OVERTAKEN_MAX: u8 = 8;
 
 /// A snapshot of the queued turns and reboots. For each request, it records what blocks the
@@ -171,9 +171,9 @@ impl<'a> Queue<'a> {
     /// If `waiter` may begin and would take its host out of service now, adds it to `plan`, so that
     /// later requests count that host as out of service.
     fn schedule<'q>(&self, waiter: &'q Waiter<'a>, plan: &mut Plan<'a, 'q>) -> Option<Blocker> {
-        // A request that may begin normally makes its host count as out of service
-        // (`reserves_capacity`). Exempt a queued reboot while another host is rebooting, because
-        // the queued reboot cannot get the reboot lock yet.
+        // `reserves_capacity` says whether later requests must count this host as out of service if
+        // `waiter` may begin. It is false only for a reboot while another host is rebooting,
+        // because `waiter` cannot get the reboot lock yet.
         let is_reboot = |other: &Disruption<'_>| {
             other.is_trusted
                 && matches!(
@@ -220,8 +220,10 @@ impl<'a> Queue<'a> {
         })
     }
 
-    /// Returns a host that has priority over `waiter`, if any. Call this after `waiter` has passed
-    /// the safety checks and has been added to `plan`.
+    /// Returns a host that must go before `waiter`, if any.
+    ///
+    /// `waiter` must have passed the safety checks, and must already be in `plan.disruptions`. This
+    /// function can then tell whether `waiter` would block an earlier request.
     fn find_precedence(&self, waiter: &Waiter<'a>, plan: &Plan<'a, '_>) -> Option<&'a str> {
         let mut in_other_rollouts = plan
             .ready
@@ -319,8 +321,8 @@ impl<'a> Queue<'a> {
             || share_service()
     }
 
-    /// Returns whether `blocker` will clear by itself. It will if its only causes are reboots or
-    /// running turns in other rollouts.
+    /// Returns whether `blocker` will clear without intervention. That is so if the blocking host
+    /// is out of service only because it is rebooting, or is taking a turn in another rollout.
     fn is_transient(&self, blocker: &Blocker) -> bool {
         let (Blocker::Obstacle(Obstacle::Out { host, .. })
         | Blocker::LastInstance {

@@ -68,11 +68,11 @@ impl<'a> Safety<'a> {
         }
 
         // If this host has failed and the rollout has moved on without it, block a retry of the
-        // same change. Allow the retry in any of these cases:
+        // same change, unless one of these exceptions applies:
         //
-        // - The coordinator has allowed it (`failure.may_retry`).
-        // - The host has nothing to roll back to.
-        // - The failed attempt replaced no files.
+        // - The coordinator has allowed the retry (`failure.may_retry`).
+        // - The host has nothing to roll back to (`request.is_retry`).
+        // - The failed attempt replaced no files (`Phase::Rejected`).
         let failure = participant.state.failure()?;
         let request = participant.request.as_ref()?;
         let may_retry =
@@ -122,11 +122,12 @@ impl<'a> Safety<'a> {
             .or_else(|| self.check_redundancy(waiter))
     }
 
-    /// Returns whether the host of `other` is waiting for a service that the turn `planned` would
+    /// Returns whether `other.host` is waiting for a failed service that the turn `planned` would
     /// repair.
     ///
-    /// A disruption such as `other` normally counts towards the `at-once` limit, and so can delay
-    /// `planned`. In this case it must not count, or each host would wait for the other forever.
+    /// `other.host` is out of service, so it would normally count towards the `at-once` limit and
+    /// could delay `planned`. In this case it must not count, or the two hosts would wait for each
+    /// other forever.
     fn awaits_repair(&self, other: &Disruption<'a>, planned: &Disruption<'a>) -> bool {
         let list_waiting = || {
             self.state
@@ -192,9 +193,9 @@ impl<'a> Safety<'a> {
             return None;
         }
 
-        // After a drain, a host counts as out of service until its services are back. If this host
-        // is in that state, do not count other hosts in the same state. Two of them could otherwise
-        // wait for each other forever.
+        // Count the other hosts that are out of service. That normally includes hosts whose
+        // services are still coming back after a drain (`is_return`). Skip those if this host is
+        // coming back too, because two such hosts could wait for each other forever.
         let is_returning = own.iter().any(Disruption::is_return);
         let mut hosts = BTreeSet::new();
         others
@@ -292,9 +293,9 @@ impl<'a> Safety<'a> {
                     return None;
                 }
 
-                // No other instance can take over, so find the one that is likely to recover first.
-                // The returned blocker names its host, to tell the operator what this host is
-                // waiting for.
+                // No other instance can take over now, so `planned` must wait for one to recover.
+                // Find the instance that is likely to recover first, so that the blocker can name
+                // its host to the operator.
                 let peers = self
                     .list_peers(planned, service)
                     .filter(|peer| peer.instance.health.is_remembered());
@@ -344,13 +345,13 @@ impl<'a> Safety<'a> {
             return None;
         }
 
-        // Also check the instances that this turn has already withdrawn. If their withdrawal
-        // emptied a load balancer's backend list, its hook may have failed, and left the old
-        // backends in use.
+        // Also check the instances that this turn has already withdrawn, because they may still get
+        // traffic. A load balancer's hook can fail if a withdrawal leaves it no backends, and the
+        // old backends then stay in use.
         //
-        // Skip a withdrawn instance if its service has no other healthy instance now. The backend
-        // list then stays empty until this turn ends, so waiting for the load balancer's hook to
-        // recover would deadlock.
+        // Skip a withdrawn instance if its service has no other healthy instance now. The load
+        // balancer's hook then cannot recover until this turn ends, so waiting for it would
+        // deadlock.
         let is_in_turn = planned
             .hook
             .is_some_and(|hook| hook.participant.has_turn() && !hook.participant.is_broken());
@@ -404,8 +405,8 @@ impl<'a> Safety<'a> {
         &self,
         planned: &Disruption<'a>,
     ) -> impl Iterator<Item = (&'a String, &'a ServiceInstance)> {
-        // Skip instances that this host's own turn or drain has already withdrawn. Blocking the
-        // host would not protect them, because they cannot come back until the host proceeds.
+        // Skip instances that `planned.host` has already withdrawn for a turn or drain. Making the
+        // host wait would not protect them, because they stay withdrawn until the host proceeds.
         let is_out = self.state.is_drained(planned.host)
             || planned
                 .hook
@@ -438,9 +439,9 @@ impl<'a> Safety<'a> {
                     .any(|other| self.takes_out(other, &peer, planned))
         };
 
-        // Require each known peer that announces the key to be usable. A key that belongs to no
-        // known host passes this test on purpose, because programs other than oxetcd may announce
-        // instances too.
+        // Check whether the instance with the key `other` can take over the traffic. Every known
+        // peer that announces `other` must pass `is_usable`. The key need not belong to any known
+        // host, because programs other than oxetcd may announce instances too.
         let is_substitute = |other: &&String| {
             let goes_down_too = self
                 .state
@@ -482,8 +483,9 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns whether the service instance `peer` is affected by a new hook's first run, or by an
-    /// upcoming retry of that run. A first run can happen without a rollout turn.
+    /// Returns whether a new hook's first run, or an upcoming retry of that run, may disrupt the
+    /// service instance `peer`. Checking who holds a turn would not show this, because a first run
+    /// can happen without a turn.
     fn is_in_first_run(&self, peer: &Member<'a>, planned: &Disruption<'a>) -> bool {
         self.state.hooks_of(peer.host).any(|(group, participant)| {
             let will_retry = participant.is_broken() && planned.group() == Some(group);
@@ -508,12 +510,12 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // The hook behind `disruption` may only be waiting for a turn. Count `peer` as available if
-        // that hook has to wait for the host of `planned`, because the two hosts would otherwise
-        // wait for each other forever.
+        // Count `peer` as available if the hook of `disruption` is still waiting for a turn, and
+        // must let `planned.host` go first. The two hosts would otherwise wait for each other
+        // forever.
         //
-        // The host of `planned` always goes first if it has a failed change that is not rolled back
-        // yet, because it may retry the rollback at any time.
+        // `planned.host` always goes first if it has yet to roll back a failed change
+        // (`is_broken`), because it may retry the rollback at any time.
         let is_waiting = disruption
             .hook
             .is_some_and(|hook| hook.participant.request.is_some())
@@ -526,12 +528,12 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Count `peer` as unavailable if the disruption affects it. A failed hook (`Broken`) is a
-        // disruption too, because it may retry its rollback at any time.
+        // Count `peer` as unavailable if `disruption` affects it. By default, a hook without a
+        // `services` setting affects every service on its host.
         //
-        // A hook without a `services` setting is normally assumed to affect every service on its
-        // host. For a failed hook, assume this only if it is in the same rollout as `planned`, or
-        // has already taken `peer` down.
+        // A failed hook (`Broken`) counts as a disruption because it may retry its rollback at any
+        // time. Apply the default to a failed hook only if the hook is in the same rollout as
+        // `planned`, or has already taken `peer` down.
         let has_disrupted_peer = disruption
             .hook
             .is_some_and(|hook| hook.participant.disrupted.contains(peer.key));
@@ -542,8 +544,9 @@ impl<'a> Safety<'a> {
             && disruption.affects(peer.key, peer.instance)
     }
 
-    /// Lists the instances of `service` on other hosts. An instance that was reported without
-    /// authentication counts only if its host is in the same rollout as `planned`.
+    /// Lists the instances of `service` on hosts other than `planned.host`. An instance that was
+    /// reported without authentication is listed only if its host is in the same rollout as
+    /// `planned`. This keeps unauthenticated hosts from delaying other rollouts.
     fn list_peers(
         &self,
         planned: &Disruption<'a>,

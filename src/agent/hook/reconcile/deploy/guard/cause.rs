@@ -74,8 +74,8 @@ impl Guard {
         failure
     }
 
-    /// Reports a failure, with lines from the systemd journal, if the cluster has seen a service go
-    /// down after this host completed its turn.
+    /// Records a failure in the hook's status if the cluster reports that a service on this host
+    /// went down after the host's turn had succeeded. Attaches lines from the systemd journal.
     pub(super) async fn report_lost_service(&mut self) {
         let queue_status = self.machine.queue_status();
         let is_lost =

@@ -10,8 +10,11 @@ use crate::agent::hook::reconcile::storage::unchecked::has_unchecked_files;
 use crate::agent::hook::status;
 
 impl Guard {
-    /// Records external changes to the files, and corrects their modes and owners. Call this both
-    /// before and after any action that may write a file.
+    /// Records the changes that other programs have made to the hook's files, and restores the
+    /// files' modes and owners.
+    ///
+    /// Call this before any action that may write a file, so that an edit is recorded before it is
+    /// overwritten. Call it again afterwards, to record that the file was restored.
     pub(super) async fn note_drift(&mut self) {
         self.record_drift().await;
 

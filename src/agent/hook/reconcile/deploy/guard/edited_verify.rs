@@ -39,8 +39,9 @@ impl EditedVerify {
             return None;
         }
 
-        // Assume that `verify` is unedited if no digest is recorded. Releases older than 0.4.0
-        // recorded none, and an upgrade alone must not run `verify`.
+        // Detect an edit by comparing the digest of `verify` with the recorded digest. Assume no
+        // edit if none is recorded, as in a state file from a release older than 0.4.0. An upgrade
+        // alone must not run `verify`.
         let present = digest_verify(plan);
         let is_edited = record
             .verified
@@ -96,8 +97,9 @@ impl Guard {
         self.machine.repeat(Instant::now());
     }
 
-    /// Tests a newly edited `verify` command against the last good files, before a change is
-    /// applied. If `verify` fails even with those files, a later rollback skips it.
+    /// Runs a newly edited `verify` command before a change is applied, while the last good files
+    /// are still in place. If it fails, a later rollback skips `verify`, which would reject the
+    /// restored files too.
     pub(super) async fn probe_edited_verify(&mut self) {
         let is_untried = self.edited_verify.is_some() && self.find_verify_failure().is_none();
         if !is_untried || !self.attempt.plan.rolls_back || self.attempt.record.is_command_pending {

@@ -56,13 +56,15 @@ impl Guard {
     }
 
     fn is_idle_until(&self, until: Option<Instant>) -> bool {
-        // An idle hook can use one long poll instead of periodic reports. Allow that only through a
-        // local daemon, because only the daemon ends the poll if the serving member fails.
+        // An idle hook can replace its periodic reports to the cluster with one long poll. Allow
+        // that only if the hook connects through the local daemon, which ends the poll if the
+        // polled member fails. A direct poll could hang.
         let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
 
-        // Keep sending periodic reports if the hook lacks permission to read the keys below a
-        // watched key, or to watch its keys. The hook cannot notice changes to those keys itself,
-        // but each report makes a member check whether the hook's copy may be incomplete or stale.
+        // Keep sending periodic reports if missing permissions (`gap`) may hide key changes from
+        // the hook. That is so if it may not watch its keys, or may not read the keys below them.
+        // On each report, a member checks whether the hook's copy of the keys may be incomplete or
+        // stale.
         let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
         let reads_all = matches!(gap, None | Some(Gap::Key));
 

@@ -36,15 +36,16 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::rollout::{Action, Machine, Outcome, Progress, Status, Target};
 use crate::fleet::rollout::{RolloutStep, View};
 
-/// The interval for rechecking whether the hook's rendered files may be out of date, as during a
-/// cluster outage. The hook does not request a turn until they are current.
+/// The interval at which a hook that needs a turn rechecks `is_stale`. Files that were rendered
+/// before a cluster outage may be out of date, so the hook does not request a turn to apply them.
 const STALE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between two attempts to save the last good files.
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
 
-/// The interval at which a hook with an interrupted change checks its definition in the cluster. If
-/// the definition has become unusable, the hook abandons the change.
+/// The interval between `is_stranded` checks, after a hook that is defined in a key was restarted
+/// in the middle of a change. If the definition has become unusable, the hook cannot finish the
+/// change, and abandons it.
 const STRANDED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that installs a hook's rendered files, runs its commands, and rolls back after a failure.
@@ -63,8 +64,9 @@ pub(crate) struct Guard {
     cause: CauseContext,
     edited_verify: Option<EditedVerify>,
     targets: watch::Receiver<Option<Prepared>>,
-    /// The ID of the latest request from the cluster to reread the hook file and keys. Sending a
-    /// new ID makes the hook render its templates again.
+    /// The channel that tells the hook's render loop to reread the hook file and keys when the
+    /// cluster requests it. The value is the ID of the latest request, so that a repeated request
+    /// is ignored.
     probe: watch::Sender<u64>,
     /// Whether an output file was missing when the hook started, and the hook's command has not run
     /// since.
@@ -72,11 +74,12 @@ pub(crate) struct Guard {
     /// Whether missing files were restored, and the hook's command has yet to run for them.
     owes_command: bool,
     /// The most recently rendered files. `None` before the first rendering, and while the hook is
-    /// on hold because a replacement cluster lacks its keys.
+    /// paused because the cluster was replaced by one that lacks the hook's keys.
     prepared: Option<Prepared>,
     is_held: bool,
-    /// The files' metadata after the last successful command. Comparing against it keeps the hook
-    /// from reverting edits that its own command made.
+    /// The output files' metadata, taken after the hook's command last succeeded. While the
+    /// metadata is unchanged, the files count as unedited. This keeps the hook from reverting edits
+    /// that its own command made.
     passed: Option<Passed>,
     /// Whether the files on disk may have changed since they were last compared with the files kept
     /// for a rollback.
@@ -239,9 +242,9 @@ impl Guard {
         }
     }
 
-    /// Returns whether a hook that is defined in a key was restarted in the middle of a change, and
-    /// has not yet rendered the files needed to finish that change. If its definition has since
-    /// become unusable, it never will (see `is_stranded`).
+    /// Returns whether this hook is defined in a key, was restarted in the middle of a change, and
+    /// has not rendered its files yet. The hook needs those files to finish the change, and cannot
+    /// render them if its definition has become unusable (see `is_stranded`).
     fn has_interrupted_version(&self) -> bool {
         self.attempt.plan.hook.source.is_some()
             && self.prepared.is_none()
@@ -281,11 +284,10 @@ impl Guard {
 
     /// Stores `latest` as the rendered files to apply next, with two exceptions:
     ///
-    /// - During a halted rollout, a new host applies the last good keys, and postpones the current
-    ///   files in `turn.deferred`. If `latest` has the same values and content as those files, it
-    ///   is postponed in their place.
-    /// - If `latest.hold` is set, the cluster was replaced by one that lacks the hook's keys. The
-    ///   hook is then paused, and `latest` is dropped.
+    /// - A new host keeps the files of a halted change in `turn.deferred`, instead of applying
+    ///   them. If `latest` has the same key values and contents, it is stored there too.
+    /// - `latest.hold` is set if the cluster was replaced by one that lacks the hook's keys.
+    ///   `latest` is then discarded, and the hook pauses.
     fn accept(&mut self, latest: Prepared) {
         if self.turn.sources.is_outdated != latest.sources.is_outdated {
             self.machine.repeat(Instant::now());
@@ -394,9 +396,9 @@ impl Guard {
         let digest = prepared.digest.clone();
         let index = prepared.index;
 
-        // Record the time from which a failure report includes systemd journal lines. On a retry,
-        // keep the first attempt's time: systemd may refuse to start the service again, and then
-        // only the first attempt's lines show the cause.
+        // Record when this attempt begins, because a failure report quotes the systemd journal from
+        // that time on. On a retry, keep the first attempt's time: systemd may refuse to start the
+        // service again, and then only the first attempt's lines show the cause.
         if !self.attempt.record.is_command_pending {
             self.cause.since = status::now();
         }

@@ -57,8 +57,9 @@ impl Guard {
         });
     }
 
-    /// Records the outcome of applying the keys at `index` in the hook's status. This must happen
-    /// right away, because the hook may go straight on to apply newer keys.
+    /// Updates the hook's status with the `outcome` of applying the keys at `index`. Call this as
+    /// soon as the attempt ends, because the hook may go straight on to newer keys, and this
+    /// outcome would go unreported.
     pub(super) fn end_attempt(&self, index: u64, outcome: &Outcome) {
         self.update_progress(|progress| match outcome {
             Outcome::Passed => {
@@ -129,11 +130,11 @@ impl Guard {
     }
 
     /// Returns the index of the keys that the hook last applied, according to its state file.
-    /// Returns `None` if the hook has no rendered files to apply, or if the saved index is invalid
-    /// for one of these reasons:
+    /// Returns `None` if that index cannot be trusted:
     ///
     /// - It comes from another cluster.
     /// - It is higher than the index of the current keys, as can happen after a restore.
+    /// - It cannot be compared with the current keys, because `self.prepared` is `None`.
     fn find_saved_index(&self) -> Option<u64> {
         let record = &self.attempt.record;
         let is_same_cluster = record.cluster == self.attempt.client.cluster_id();

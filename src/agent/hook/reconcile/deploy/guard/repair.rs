@@ -91,8 +91,8 @@ impl Guard {
         if self.registration.is_none() {
             self.machine.repair_rollback();
         } else if let Err(error) = self.attempt.restore().await {
-            // In a rollout, only the files are restored, without running the hook's command. The
-            // command would need a turn, and a halted rollout grants none.
+            // In a rollout, call only `restore`, which rewrites the files without running the
+            // hook's command. The command would need a turn, and a halted rollout grants none.
             self.print(&format!("warning: {error}"));
         }
     }

@@ -51,8 +51,8 @@ pub(super) enum ServiceLiveness {
     /// The service may be running, so the hook must wait for a rollout turn before it applies a
     /// change.
     Unknown,
-    /// The service was already running. It does not depend on files that the hook has yet to
-    /// create, so a rollback may delete those files again.
+    /// The service was already running, so it works without the files that the hook has yet to
+    /// create. The hook's first run can therefore be rolled back by deleting those files.
     Live,
 }
 
@@ -66,23 +66,26 @@ pub(super) struct TurnContext {
     pub(super) reported_services: Option<Vec<String>>,
     /// The step that failed during the last change, such as `verify`, and that step's output.
     pub(super) failure: Option<StepFailure>,
-    /// Whether `verify` was already failing before the last change. `None` if this was not tested.
-    /// The test runs only if one of the host's services was down before the turn.
+    /// Whether `verify` was already failing before the last change. The leader uses this to avoid
+    /// blaming the change for an existing fault.
+    ///
+    /// `None` if unknown. The hook runs `verify` before a change only if one of the host's services
+    /// is down.
     was_failing: Option<bool>,
-    /// The files rendered from the current keys, postponed because their rollout is halted. Set
-    /// only on a newly joined host, which applies the last good version of the keys in the
-    /// meantime.
+    /// The files rendered from the latest keys, which cannot be applied yet because their rollout
+    /// is halted. Set only on a newly joined host, which applies the last good version of the keys
+    /// in the meantime.
     pub(super) deferred: Option<Prepared>,
-    /// Whether this host failed to fall back to the rollout's last good version of the keys, as a
-    /// new host does during a halt. That version either could not be read, or contains a different
-    /// definition of this hook. Used to explain why the host is waiting.
+    /// Whether the rollout's last good version of the keys is unusable: it could not be read, or
+    /// contains a different definition of this hook. During a halt, a new host normally applies
+    /// that version. This flag lets the host explain why it is waiting instead.
     pub(super) lacks_last_good: bool,
 }
 
 impl TurnContext {
-    /// Creates the context. For a hook with `rollout`, hashes its settings and templates right
-    /// away. A failure report includes that digest, and may be sent before any file has been
-    /// rendered.
+    /// Creates the context. For a hook with `rollout`, computes the digest of its settings and
+    /// templates now, because a failure report needs that digest even if no file has been rendered
+    /// yet.
     pub(super) fn new(plan: &StatePlan) -> Self {
         Self {
             sources: plan
@@ -220,8 +223,9 @@ impl Guard {
             self.print(&format!("warning: {warning}"));
         }
 
-        // Also store the warnings, so that `etcdctl doctor` shows them. They matter because the
-        // rollout cannot protect a service whose name is misspelt in `services`.
+        // Also put the warnings in the hook's status, so that `etcdctl doctor` shows them. An
+        // unknown name in `services` may be a typo, which would leave the real service unprotected
+        // during a rollout.
         if !announcers.is_empty() {
             self.update(|status| status.unknown_services = warnings);
         }
@@ -247,8 +251,9 @@ impl Guard {
             .any(|service| service.is_affected(names, &report.items.services))
     }
 
-    /// Returns whether the hook must check if its service is running before requesting a turn. This
-    /// applies only to a hook that has never succeeded.
+    /// Returns whether the hook must check if its service is running before it requests a turn.
+    /// Only a hook that has never succeeded needs this check, which helps decide whether its first
+    /// run must wait for a turn.
     pub(super) fn needs_liveness_probe(&self) -> bool {
         self.attempt.record.has_never_passed()
             && !self.attempt.record.is_command_pending
@@ -330,8 +335,9 @@ impl Guard {
         let facts = request.hook.get_or_insert_default();
         let is_ask = matches!(request.step, RolloutStep::Ask { .. });
         match &request.step {
-            // Include the announced services in the request, because this host's periodic status
-            // report may reach the members only after the request.
+            // List this host's announced services in a request for a turn, so that the cluster
+            // knows what the turn may take down. The host's periodic status report lists them too,
+            // but may arrive after the request.
             RolloutStep::Ask { .. } => {
                 let services = list_announced(&self.attempt.client).await;
                 facts.services = services.into_iter().map(|service| service.key).collect();

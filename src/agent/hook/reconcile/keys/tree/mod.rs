@@ -71,8 +71,8 @@ pub(crate) struct TreeNode {
     /// The raw value of a v3 key. Set only if the value is not valid UTF-8.
     pub(crate) binary: Option<Bytes>,
     pub(crate) is_dir: bool,
-    /// Whether the node has a TTL or a lease. Also true if the key has become unreadable, and the
-    /// node only preserves its last known value.
+    /// Whether the node has a TTL or a lease. Also true if the hook is no longer permitted to read
+    /// the key, and the node only preserves the last known value.
     is_transient: bool,
     is_relative: bool,
     /// The Base64 encoding of the value, cached when a template first needs it.
@@ -484,8 +484,8 @@ impl Tree {
             return gaps.max_by_key(|gap| *gap == Gap::Stale);
         }
 
-        // If the hook may read only part of the watched directory, its watch gets no event when the
-        // whole directory is removed. Report the keys as possibly stale in that case.
+        // Report the keys as possibly stale if the hook may read only part of the watched
+        // directory. Its watch would get no event if the whole directory were removed.
         let is_unfollowed = self.coverage == Coverage::Part
             && self.find(&self.root).is_some_and(|root| root.is_dir);
         if self.has_kept_keys || is_unfollowed {

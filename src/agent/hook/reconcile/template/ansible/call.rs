@@ -114,8 +114,9 @@ impl<'a> Call<'a, '_, '_> {
 /// Returns whether a string's "safe" flag has its usual Jinja meaning, that the string is HTML
 /// markup. This is the case in Ansible templates that read no keys or environment variables.
 ///
-/// Other templates reuse the flag to keep a key's value from injecting lines. They print a string's
-/// line breaks only if the string has the flag.
+/// In other templates, the flag means that the string may contain line breaks. Printing an
+/// unflagged string with a line break is an error there, so that a key's value cannot inject lines
+/// into a file.
 pub(super) fn is_markup_mode(state: &State) -> bool {
     *state.auto_escape() == AutoEscape::None
 }

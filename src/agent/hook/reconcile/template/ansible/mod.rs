@@ -124,8 +124,9 @@ fn add_tests(engine: &mut Environment<'static>, prefix: &str, table: Table) {
         let test = move |state: &mut State, operands: Rest<ValueOrKwargs>| {
             let operands = operands.into_values();
 
-            // `(x if false) is string` must be false, because the operand is undefined. Check for
-            // this case first, because `invoke` replaces that undefined value with an empty string.
+            // Make the `string` test false for an undefined operand, as in `(x if false) is
+            // string`. Check before calling `invoke`, which replaces that undefined value with an
+            // empty string.
             let is_absent = name == "string" && operands.iter().any(Value::is_undefined);
             let result = invoke(state, name, function, operands)?;
             python::require_defined(result).map(|result| result.is_true() && !is_absent)
@@ -152,10 +153,10 @@ fn invoke(
             Ok(()) if operand.is_undefined() => *operand = Value::from(""),
             Ok(()) => {}
             Err(_) if accepts_undefined => {}
-            // In strict mode, return the undefined operand instead of failing, so that `port | int
-            // | default(80)` works. This is safe, because strict mode fails if an `if` tests the
-            // undefined result. Other modes would silently treat it as false, so they must fail
-            // here.
+            // The operand is undefined. In strict mode, return it instead of failing, so that `port
+            // | int | default(80)` works. Without a `default`, an `if` that tests the result still
+            // fails. Other modes must fail here, because their `if` would silently treat the result
+            // as false.
             Err(_) if state.undefined_behavior() == UndefinedBehavior::Strict => {
                 return Ok(operand.clone());
             }

@@ -1,5 +1,6 @@
-//! Stricter variants of some Ansible filters, for templates without `syntax: ansible`. In those
-//! templates, most values are strings read from keys.
+//! Stricter variants of some Ansible filters, for templates without `syntax: ansible`. Most values
+//! in those templates are strings read from keys, so `bool`, for example, fails on a string that it
+//! does not recognize.
 
 use minijinja::value::{Rest, Value, ValueOrKwargs};
 use minijinja::{Environment, Error, State};

@@ -44,10 +44,12 @@ const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
 
 /// Registers the internal filters that [`translate`] inserts into templates.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    // The `OPERAND` filter is inserted after each operand of `~`, and normally converts booleans to
-    // strings. In `a * b ~ c`, it binds to `b` alone, and would convert `b` before the
-    // multiplication. Make it a no-op for Ansible's syntax, where `__text` converts the operands
-    // instead.
+    // Make the `OPERAND` filter a no-op for Ansible's syntax, where `__text` converts the operands
+    // of `~` instead.
+    //
+    // `OPERAND` is inserted after each operand of `~`, and normally converts booleans to strings.
+    // But a filter binds tighter than `*`, so in `a * b ~ c` it would convert `b` before the
+    // multiplication.
     engine.add_filter(OPERAND, |value: Value| value);
     engine.add_filter("__text", to_operand);
     engine.add_filter("__received", receive_argument);
@@ -91,8 +93,10 @@ pub(crate) fn translate(instruction: Instruction<'_>) -> Vec<Instruction<'_>> {
         }
         I::PushLoop(_) => vec![step("__iterable", 1), instruction],
 
-        // Check the operands with a filter, which returns them as a list, and unpack that list onto
-        // the stack. `UnpackList` reverses the order, so the filter returns the operands reversed.
+        // Before `+`, insert the `__summands` filter, which rejects operands that Ansible would add
+        // differently. A filter returns only one value, so it packs both operands into a list, and
+        // `UnpackList` puts them back on the stack. The list is in reverse order, because
+        // `UnpackList` reverses it again.
         I::Add => vec![
             step("__summands", 2),
             I::UnpackList(2),
@@ -147,8 +151,9 @@ struct UndefinedArgument(Value);
 
 impl Object for UndefinedArgument {}
 
-/// Prepares a call's arguments as Ansible does: literal collections are copied, and a macro can
-/// receive undefined values.
+/// Prepares a call's arguments as Ansible does. List and mapping literals are passed as copies. An
+/// undefined argument to a macro is wrapped, so that MiniJinja does not replace it with the
+/// parameter's default.
 ///
 /// `operands` holds the arguments, followed by the callee. The result is in reverse order, for
 /// MiniJinja's `UnpackList` instruction.

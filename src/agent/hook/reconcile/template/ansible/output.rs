@@ -10,8 +10,9 @@ use super::mutable::has_written_order;
 use super::python::{self, is_list, is_mapping, is_omitted};
 use crate::agent::hook::reconcile::template::text::{check_defined, check_depth};
 
-/// A summary of what a template, macro or block has printed so far. If it prints just one
-/// non-string value, its result keeps that value's type instead of becoming a string.
+/// A summary of what a template, macro or block has printed so far. It decides the type of the
+/// result: output that consists of a single non-string value keeps its type, instead of becoming a
+/// string.
 #[derive(Default)]
 enum Printed {
     #[default]
@@ -130,8 +131,10 @@ pub(super) fn end_capture(state: &mut State, text: Value) -> Value {
     }
 }
 
-/// Ends the output capture around a call to `callee`, and returns the call's value. For a macro,
-/// that is the value that it printed. For any other function, it is `result`.
+/// Ends the output capture around a call to `callee`, and returns the call's value.
+///
+/// For an ordinary function, the value is `result`. For a macro, it comes from `end_capture`. As in
+/// Ansible, a macro that prints only a list thus returns that list instead of a string.
 pub(super) fn end_call(state: &mut State, result: Value, callee: Value) -> Value {
     let captured = end_capture(state, result.clone());
     if is_macro(&callee) { captured } else { result }

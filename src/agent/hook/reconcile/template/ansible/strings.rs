@@ -104,8 +104,8 @@ fn comment(call: &mut Call) -> Result<Value, Error> {
     }
 
     // To prevent line injection, a template may print a multi-line string only if it is marked as
-    // safe. Mark the result, unless the input or an argument has a line break and is itself
-    // unmarked. That line break could end the generated comment early.
+    // safe. Mark the generated comment as safe only if the filter's input and all its arguments may
+    // be printed themselves. An untrusted line break in one of them could end the comment early.
     let text = lines.join(newline);
     let mut operands = arguments
         .iter()

@@ -52,8 +52,8 @@ impl<'c, 's> Code<'c, 's> {
         Some(producer)
     }
 
-    /// Returns the right operand of the operator at `pc` if it is a literal. Returns `None` if the
-    /// literal is only one branch of the operand, as in `a + (b or 1)`.
+    /// Returns the right operand of the operator at bytecode position `pc`, if that whole operand
+    /// is a literal. For example, returns `1` for `a + 1`, but `None` for `a + (b or 1)`.
     pub(super) fn find_last_literal(self, pc: u32) -> Option<&'c Value> {
         self.count_operands(pc.checked_sub(2)?)?;
         self.constant(pc - 1)
@@ -144,8 +144,8 @@ impl<'c, 's> Code<'c, 's> {
         }
     }
 
-    /// Detects an expression `x and x` with identical operands, and returns the position just after
-    /// it. `pc` is the last instruction of the first operand.
+    /// Checks whether the expression `x` that ends at `pc` is followed by `and x`, as in `x and x |
+    /// bool`. If so, returns the position of the instruction after the second `x`.
     fn skip_repetition(self, pc: u32) -> Option<u32> {
         let Instruction::JumpIfFalseOrPop(_) = self.0.get(pc + 1)? else {
             return None;

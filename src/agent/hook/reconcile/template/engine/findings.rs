@@ -97,11 +97,12 @@ pub(super) fn explained(message: String) -> Error {
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,
-    /// The origin of the first mapping that the template iterated over in an order other than the
-    /// written one. The order differs if sorting by key has changed it.
+    /// The origin of the first mapping that the engine reordered by sorting its keys, and that the
+    /// template then iterated over. If this is set, the sorting may have changed the output.
     pub(super) reordered: Option<MappingSource>,
-    /// One hash for each mapping that the template iterated over and that sorting has reordered.
-    /// The hash covers the mapping's keys, but not its values.
+    /// A hash of the field names of each mapping that the template iterated over and that sorting
+    /// has reordered. The hashes are part of the cache key for the check of whether sorting changes
+    /// the output.
     pub(super) reordered_names: BTreeSet<u64>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,

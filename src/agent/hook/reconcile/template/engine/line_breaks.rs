@@ -15,13 +15,14 @@ use super::super::text::{find_control, is_printable};
 use super::order::list_pairs;
 use super::rules::{is_list, list_items};
 
-/// Maximum nesting depth to which values are searched for line breaks. A value that is nested more
-/// deeply fails the check.
+/// Maximum nesting depth to which `is_allowed` searches a value for line breaks that could inject
+/// lines into the output. A more deeply nested value counts as unsafe.
 const DEPTH_MAX: usize = 150;
 
-/// The filters and methods whose result is safe from line injection if their operands are. They
-/// only copy line breaks from their operands, or add them as formatting. `b64decode`, for example,
-/// is not listed, because it can turn a single line into several.
+/// The filters and methods that cannot inject lines into a rendered file, provided that their
+/// operands are trusted. They only copy line breaks from their operands, or add them as formatting.
+/// `b64decode`, for example, is not listed, because it can turn a key's single-line value into
+/// several lines.
 ///
 /// The empty name stands for all operators.
 #[rustfmt::skip]
@@ -84,11 +85,12 @@ fn has_only_groups(replacement: &str) -> bool {
     escapes.all(|escape| matches!(escape.as_bytes(), [b'g' | b'1'..=b'9', ..]))
 }
 
-/// Returns the operands of the `replace` filter as plain strings, without their `| safe` marks.
+/// Returns the operands of the `replace` filter without their `| safe` marks, so that a template
+/// can use `replace` to remove line breaks from a key's value.
 ///
-/// If any operand is marked as safe, MiniJinja's `replace` first escapes its input. Here, escaping
-/// rejects an unmarked string with line breaks. With the marks left on, a template could therefore
-/// not use `replace` to remove line breaks from a key's value.
+/// If any operand is marked as safe, MiniJinja's `replace` first escapes its input. This engine
+/// uses escaping to reject unmarked strings with line breaks, so the value would be rejected before
+/// its line breaks were removed.
 pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     let remove = |operand: &Value| {
         operand

@@ -48,11 +48,10 @@ pub(crate) use error::RenderError;
 pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
 
-/// The thresholds at which a template counts as large: it reads this many keys, or outputs this
-/// many bytes.
+/// The number of keys read, or of bytes output, from which a template counts as large.
 ///
-/// A template can get a warning if sorting a mapping changes its output. Detecting that takes a
-/// second rendering without sorting, so the result is cached for large templates.
+/// The engine may render a template a second time, to warn if sorting its mappings by key changes
+/// the output. For a large template this is slow, so the result of the comparison is cached.
 const LARGE_KEYS_MIN: usize = 500;
 const LARGE_BYTES_MIN: usize = 32 << 10;
 
@@ -132,8 +131,9 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
         Err(error) => return Err(RenderError { warnings, ..error }),
     };
 
-    // Check whether sorting the mappings has changed the output, by rendering again without
-    // sorting. Warn only if the two outputs differ.
+    // For compatibility with release 0.3.0, the rendering above may have sorted mappings by key.
+    // Warn if that has changed the output. To find out, render again without sorting, unless the
+    // answer is cached.
     let mut order_verdicts = OrderVerdicts::new();
     if let Some(mapping) = findings.reordered {
         let fingerprint = order::fingerprint(input.text, &findings.reordered_names);
@@ -175,9 +175,9 @@ pub(crate) fn check(name: &str, text: &str, options: Options) -> Result<Vec<Stri
     let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
     let engine = environment::build(&no_keys, &Variables::default(), options);
 
-    // An unknown filter, test or function is normally an error. Inside a conditional branch, make
-    // it a warning, because the template works as long as that branch never runs. With `strict`,
-    // allow this only for Ansible's syntax.
+    // Report unknown filters, tests and functions. They are normally errors. Inside a conditional
+    // branch they are only warnings, because that branch may never run. `strict` turns this
+    // exception off, unless the template uses Ansible's syntax.
     let allows_unreached = !options.is_strict || options.is_ansible;
     for code in program.list_code() {
         for unknown in unknown::find(&engine, code, &program.names) {

@@ -9,9 +9,10 @@ use minijinja::value::{Enumerator, Object, Value, ValueKind};
 
 use super::findings::{self, MappingSource};
 
-/// A cache of whether sorting mappings by key changes a template's output, in which case the hook
-/// prints a warning. Finding that out takes a second rendering without sorting, which is slow for a
-/// large template. The cache key comes from [`fingerprint`].
+/// A cache that records whether a template's output depends on the order of mapping entries. The
+/// hook warns if sorting the entries by key has changed the output. Detecting that takes a second
+/// rendering without sorting, which is slow for a large template. The cache key comes from
+/// [`fingerprint`].
 pub(crate) type OrderVerdicts = BTreeMap<u64, bool>;
 
 /// A mapping that is sorted by key, as in release 0.3.0. If a template iterates over a mapping that
@@ -92,8 +93,8 @@ pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)
 /// Runs `step` without recording which mappings it iterates over. Use this if the result of `step`
 /// does not depend on the order of mapping entries.
 ///
-/// Iteration is normally recorded, to detect whether sorting a mapping may have changed the
-/// template's output.
+/// Iteration is normally recorded, because the engine may sort mappings by key, and the hook warns
+/// if that changes the template's output.
 pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     let before = findings::update(|findings| findings.reordered.take());
     let result = step();
@@ -101,11 +102,12 @@ pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Returns the cache key for [`OrderVerdicts`]: a hash of `template` and `reordered_names`.
+/// Returns the key for [`OrderVerdicts`], the cache of whether sorting mappings changes a
+/// template's output.
 ///
-/// `reordered_names` has one hash for each mapping that sorting reordered and the template iterated
-/// over. Those hashes cover only field names, so the cached result is reused when just the values
-/// change.
+/// `reordered_names` has one hash for each mapping that the template iterated over and whose order
+/// was changed by sorting. The hashes cover only field names, so a change of values does not
+/// invalidate the cache.
 pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u64 {
     let mut hasher = DefaultHasher::new();
     template.hash(&mut hasher);

@@ -16,8 +16,9 @@ use super::findings::{self, MappingSource, Mistake};
 use super::rules::{Rules, is_list, is_number, list_items, require_number};
 use super::{Options, line_breaks, order};
 
-/// The name of the internal Jinja test and filter that are inserted into templates for type
-/// checking. The test runs a [`Check`], and the filter runs an [`Action`].
+/// The name of an internal Jinja test and of an internal filter, which are both inserted into
+/// templates for type checking. The test runs a [`Check`], which only inspects a value. The filter
+/// runs an [`Action`], which also produces a value.
 pub(super) const PROBE: &str = "__probe";
 
 /// The settings that control type checks, mapping order and line breaks during one rendering.
@@ -39,11 +40,11 @@ impl Mode {
         self.options.is_ansible && !self.marks_line_breaks
     }
 
-    /// Adapts a literal value in a template to this mode:
+    /// Prepares a literal from the template's source for rendering:
     ///
-    /// - If `marks_line_breaks` is set, printing an unmarked line break is an error, so that keys
-    ///   cannot inject lines. A literal is part of the template, so it is marked as safe.
-    /// - If only `sorts_mappings` is set, a literal mapping is sorted by key.
+    /// - With `marks_line_breaks`, marks the literal as safe. This exempts it from the check that
+    ///   keeps keys from injecting lines into the output.
+    /// - Otherwise, with `sorts_mappings`, sorts a literal mapping by key.
     pub(super) fn prepare_literal(self, value: &Value, line: usize) -> Value {
         if self.marks_line_breaks {
             line_breaks::allow(value)

@@ -18,8 +18,8 @@ use super::rules::{Rules, is_collection_text};
 use super::vars::Vars;
 use crate::agent::hook::reconcile::keys::tree::Tree;
 
-/// The slot in MiniJinja's lookup cache that is reserved for [`PROBE`]. That name is registered as
-/// both a filter and a test, and runs the inserted runtime checks. All other filters and tests move
+/// The slot in MiniJinja's lookup cache that is reserved for [`PROBE`], the internal filter and
+/// test that this module inserts into templates for type checking. All other filters and tests move
 /// up by one slot to make room.
 const PROBE_SLOT: u8 = 0;
 
@@ -113,9 +113,9 @@ impl<'s> Rewriter<'_, 's> {
 
     /// Builds the runtime check for the template condition at instruction `pc`.
     ///
-    /// If the tested value must be defined, sets `required` to the variable name to report when it
-    /// is not. Leaves `required` unset where an undefined value is acceptable, such as for a
-    /// missing key, an optional JSON field or an omitted argument.
+    /// If an undefined value in this condition would be a mistake, sets `Condition::required` to
+    /// the variable name for the message. Leaves it `None` if the value may legitimately be
+    /// undefined, such as a missing key, an optional JSON field or an omitted argument.
     fn describe_condition(&self, code: Code<'_, 's>, pc: u32, test: TruthTest) -> Condition {
         let mut condition = Condition {
             test,
@@ -240,9 +240,9 @@ impl<'s> Patch<'s> {
                 self.check_operands(kind, literal);
             }
             I::GetItem => self.check_operands(Operator::Subscript, literal),
-            // A field access normally gets a runtime check that its operand is not an unparsed
-            // string from a key. Skip the check for these names, which are the fields of the
-            // entries that `ls()` returns. Checking them would slow down loops over many keys.
+            // A field access `x.field` normally gets a runtime check, which reports if `x` is a
+            // key's value that the template forgot to parse. Skip the check for the fields of the
+            // entries that `ls()` returns, because it would slow down loops over many keys.
             I::GetAttr("key" | "name" | "value" | "dir") if code.variable(previous).is_some() => {}
             I::GetAttr(_) => self.check_top(Check::Field),
             I::PushLoop(_) | I::FastRecurse => self.check_top(Check::Iteration),
@@ -302,8 +302,8 @@ impl<'s> Patch<'s> {
         }
     }
 
-    /// Emits `operator`, followed by a call that copies the metadata of its `count` operands, such
-    /// as their source key, to the result.
+    /// Emits `operator`, which takes `count` operands, followed by a call of `Action::Derive`. That
+    /// call copies the operands' metadata to the result, such as which key a string came from.
     fn derive(&mut self, operator: Instruction<'s>, count: usize) {
         self.instructions
             .extend([Instruction::BuildTuple(Some(count)), Instruction::DupTop]);

@@ -31,8 +31,8 @@ const OF_LISTS: &[&str] = &[
     "chain", "difference", "intersect", "product", "subset", "superset", "symmetric_difference", "union", "zip", "zip_longest",
 ];
 
-/// Filters that accept both strings and collections. Passing a string counts as a type mistake only
-/// if the string looks like an unparsed list or mapping.
+/// Filters that are meant for a list or mapping, but may also be given a string. A string counts as
+/// a type mistake only if it comes from a key and looks like an unparsed list or mapping.
 #[rustfmt::skip]
 const OF_COLLECTION: &[&str] = &[
     "attr", "combine", "count", "dict2items", "dictsort", "first", "items", "items2dict", "last", "length", "list", "reverse",
@@ -60,9 +60,10 @@ impl Rules {
         Ok(())
     }
 
-    /// Returns whether `value` is a string that satisfies `has_form`. With `syntax: ansible`, the
-    /// string must also come from a key. Other strings are then exempt from this type check, so
-    /// that they behave as in Ansible.
+    /// Returns whether `value` is a string that satisfies `has_form`.
+    ///
+    /// With `syntax: ansible`, returns false unless the string comes from a key. Type checks thus
+    /// skip all other strings, which must behave as they do in Ansible.
     fn is_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
         value.as_str().is_some_and(has_form) && (!self.options.is_ansible || is_from_key(value))
     }

@@ -181,12 +181,11 @@ impl Converter<'_> {
         )
     }
 
-    /// Converts a list or mapping from `vars` to the value that a template sees:
+    /// Wraps `collection`, a list or mapping from `vars`, if any of its `items` is unsupported
+    /// YAML. With the wrapper, a template fails only if it reads an unsupported item.
     ///
-    /// - If any of `items` is unsupported YAML, returns a wrapper that fails the template when it
-    ///   reads that item.
-    /// - If all are supported, returns `collection`. Under `syntax: ansible`, the result is
-    ///   mutable.
+    /// If all items are supported, returns `collection` itself, or a mutable version under `syntax:
+    /// ansible`.
     fn guard<'t>(
         &self,
         collection: Value,

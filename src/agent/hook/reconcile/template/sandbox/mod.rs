@@ -43,7 +43,8 @@ const FUEL_ON_THREAD: u64 = 20_000_000;
 /// first rendering job.
 const PRESTART_LIFETIME: Duration = Duration::from_millis(50);
 
-/// The limits on concurrent jobs, which bound memory use. Slow jobs have separate slots, so that they cannot block quick jobs.
+/// The limits on concurrent rendering jobs, which bound memory use. Slow jobs (see `SLOW_AFTER`)
+/// have separate slots, so that they cannot block quick jobs.
 static QUICK_SLOTS: Semaphore = Semaphore::const_new(2);
 static SLOW_SLOTS: Semaphore = Semaphore::const_new(2);
 

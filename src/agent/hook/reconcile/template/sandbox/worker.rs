@@ -33,7 +33,7 @@ const MALLOC_TUNABLES: &str = "glibc.malloc.arena_max=1:glibc.malloc.hugetlb=1:\
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The wall-clock limit for rendering one template. It catches a child process that is suspended or
-/// gets almost no CPU time.
+/// starved of CPU time, and so would not reach the CPU time limit.
 const STALL_MAX: Duration = Duration::from_secs(120);
 
 /// The total CPU time after which a child process is no longer reused. This limits the memory that
@@ -90,9 +90,10 @@ impl Worker {
         })
     }
 
-    /// Runs a job. `may_continue` is called regularly with the child's CPU time, and cancels the job by returning false.
+    /// Renders the templates of `job` in the child process. `may_continue` is called regularly with
+    /// the child's CPU time, and cancels the job by returning false.
     ///
-    /// After an error the worker must be dropped.
+    /// After an error, drop this `Worker` instead of reusing it.
     pub(super) fn run(
         &mut self,
         job: &Job,
@@ -188,8 +189,8 @@ impl Drop for Worker {
 }
 
 impl Supervised<'_> {
-    /// Waits for the child process to render the current template. Meanwhile, sends the child each
-    /// page of keys that it requests.
+    /// Waits for the child process to render the current template. The child fetches the hook's
+    /// keys on demand, one page at a time, so this also serves its requests from `pages`.
     fn receive_output(&mut self, pages: &Pages<'_>) -> io::Result<Output> {
         loop {
             match wire::receive(&mut *self)? {
@@ -213,8 +214,9 @@ impl Supervised<'_> {
         }
     }
 
-    /// Retries a socket read or write each time that it times out. Fails once the rendering job
-    /// exceeds one of its resource limits.
+    /// Runs `attempt`, a read or write on the child process's socket, and retries it after each
+    /// socket timeout. Before each try, fails if the rendering job has run out of time or was
+    /// cancelled.
     fn transfer(
         &mut self,
         mut attempt: impl FnMut(&UnixStream) -> io::Result<usize>,

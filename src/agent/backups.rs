@@ -1,11 +1,11 @@
-//! The status of the scheduled backups of this host.
-//!
-//! The status comes from two files. The unit `etcd-backup.service` writes them, rather than the
-//! backup command, so they also cover a command that was killed or could not start:
+//! The status of the scheduled backups of this host. It is read from two files:
 //!
 //! - `.last-result` holds systemd's result, and the maximum backup age (in hours, or with a time
 //!   unit).
 //! - `.last-success` is touched after each successful backup.
+//!
+//! The unit `etcd-backup.service` writes these files itself, so a failure is recorded even if the
+//! backup command is killed or cannot start.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

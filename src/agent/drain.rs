@@ -2,8 +2,8 @@
 //! their keys and lock holders can stop their commands.
 //!
 //! The drain state normally comes from the local daemon. While that daemon is down or has no
-//! quorum, this module queries the other members instead. That requires this host's name, which
-//! only the local daemon can provide.
+//! quorum, this module queries the other members by this host's name. The name comes from the local
+//! daemon and is cached, so the daemon must have responded at least once.
 
 use std::future::pending;
 use std::pin::pin;
@@ -22,15 +22,18 @@ use crate::host::stderr::{self, escape_controls};
 /// The timeout for one check of whether this host is drained.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The timeout of a long poll for drain changes. The daemon normally responds within 30 s. Each
-/// confirmation that the drains are unchanged restarts the timeout (see [`DrainWatch::confirm`]).
+/// The timeout of a long poll for drain changes. The daemon normally responds within 30 s.
+///
+/// The timeout restarts whenever the response to a TTL renewal shows that the drains are unchanged
+/// (see [`DrainWatch::confirm`]).
 const POLL_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The delay before retrying a failed request. It is also the minimum interval between two checks
 /// of the drain state.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// The time to wait for the local daemon before sending a hedged request to the other members.
+/// The time to wait for the local daemon to return the drain state, before also asking the other
+/// members.
 const HEDGE_AFTER: Duration = Duration::from_millis(500);
 
 /// The delay before retrying a server that does not support drains, in case it has been upgraded.
@@ -57,8 +60,8 @@ impl HostState {
 
 impl From<&HostDrains> for HostState {
     fn from(host: &HostDrains) -> Self {
-        // Replace an empty reason with a hint. A remote member sends empty reasons to every caller
-        // except root.
+        // If a drain's reason is empty, show where to look it up. A remote member reveals the
+        // reason only to root.
         let reasons = host.drains.iter().map(|drain| match drain.reason.as_str() {
             "" => String::from("see etcdctl host list"),
             reason => escape_controls(reason).into(),
@@ -82,9 +85,9 @@ pub(crate) struct DrainWatch {
     /// The name of this host, once it is known. The mutex also lets only one drain check run at a
     /// time, so that an older result cannot replace a newer result.
     name: Mutex<Option<String>>,
-    /// The revision at which any host's drain last changed, as last passed to [`Self::confirm`]. As
-    /// long as the confirmed revision stays the same, `state` is current and need not be read
-    /// again.
+    /// The revision at which any host's drain last changed. The daemon returns it whenever it
+    /// renews a TTL on an announcer's behalf, and [`Self::confirm`] stores it here. While the same
+    /// revision keeps arriving, `state` is current and need not be read again.
     confirmations: watch::Sender<u64>,
     /// A guard that prints the "drain has no effect" warning only once. `None` suppresses the warning.
     warning: Option<Once>,
@@ -268,9 +271,9 @@ impl DrainWatch {
     /// Tells this watcher the revision at which any host's drain last changed. The daemon reports
     /// that revision whenever it renews a key's TTL on an announcer's behalf.
     ///
-    /// If the revision has advanced, the watcher rereads this host's drain state. If not, it takes
-    /// its cached state as current, and postpones the next read. So pass only a revision that was
-    /// just received.
+    /// A newer revision makes the watcher reread this host's drain state. An unchanged revision
+    /// confirms the cached state, and postpones the next read. `revision` must therefore have just
+    /// been received, or it could confirm an outdated state.
     pub(crate) fn confirm(&self, revision: u64) {
         self.confirmations.send_replace(revision);
     }
@@ -351,10 +354,9 @@ impl DrainWatch {
 
     /// Long-polls the daemon until the host's drains may have changed since `revision`.
     ///
-    /// Confirmations are a fallback in case the poll is lost. A confirmation is the drains' current
-    /// revision, which the daemon returns when an announcer renews its TTL (see [`Self::confirm`]).
-    /// The wait also ends if a confirmation is newer than `revision`, or if none arrives for
-    /// [`POLL_TIMEOUT`].
+    /// The daemon also confirms the drains' current revision when an announcer renews its TTL (see
+    /// [`Self::confirm`]). In case the poll's response is lost, the wait ends if a confirmed
+    /// revision is newer than `revision`, or if no confirmation arrives for [`POLL_TIMEOUT`].
     ///
     /// Set `expects_confirmations` if confirmations are arriving. The poll may then stay open for
     /// minutes.

@@ -26,7 +26,8 @@ const DAEMON_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct LocalService {
     pub(crate) key: String,
-    /// The key, qualified by its keyspace. This name identifies the instance in the cluster.
+    /// The key, with the prefix `v3:` if it is a v3 key. This name identifies the instance in the
+    /// cluster.
     pub(crate) name: String,
 }
 
@@ -67,7 +68,7 @@ impl LocalService {
     }
 }
 
-/// A service's progress towards being announced again.
+/// A service's progress towards being announced again after a reboot.
 ///
 /// The order of the variants matters: if a key has several announcers, the service's state is the
 /// maximum of their states.
@@ -100,9 +101,9 @@ impl ServiceReturn {
     }
 }
 
-/// Lists the services that must be announced again after a change: those that this host announces
-/// now, or would announce if it were not drained. Returns an empty list if the host's report cannot
-/// be read.
+/// Lists the services that this host announces now, or would announce if it were not drained. These
+/// services must be announced again after a change. Returns an empty list if the host's status
+/// report cannot be read.
 pub(crate) async fn list_announced(client: &Client) -> Vec<LocalService> {
     let report = read_complete_report(client).await;
     report.as_ref().map(list_reported).unwrap_or_default()

@@ -33,7 +33,7 @@ pub struct Owner {
 /// A reference to a user or group, by ID or by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Id {
-    /// A numeric UID or GID.
+    /// A UID or GID that is used as given, without looking up an account.
     Number(u32),
     /// A user or group name, to be looked up on the host.
     Name(String),

@@ -66,7 +66,7 @@ pub struct Addresses {
     known: [Option<IpAddr>; 4],
 }
 
-/// The error for a value that is not an IP address of the expected family.
+/// The error from `Addresses::set`, for example if an IPv6 address is given for `$private_ipv4`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} is {text:?}, expected an {} address", .kind.variable(), .kind.family())]
 pub struct InvalidAddress {
@@ -75,7 +75,8 @@ pub struct InvalidAddress {
 }
 
 impl Addresses {
-    /// Returns the address of the given kind, if it is known.
+    /// Returns the address that replaces the variable for `kind`, such as `$private_ipv4`. Returns
+    /// `None` if that address is unknown.
     pub fn get(&self, kind: Kind) -> Option<IpAddr> {
         self.known[kind as usize]
     }

@@ -89,7 +89,7 @@ fn fail(message: &str, status: u8) -> ExitCode {
     ExitCode::from(status)
 }
 
-/// Builds the command-line definition of `etcd-cloudinit`.
+/// Builds the argument parser of `etcd-cloudinit`, from which its man page is also generated.
 pub fn command() -> Command {
     let flag = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
     Command::new("etcd-cloudinit")

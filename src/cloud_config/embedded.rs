@@ -34,8 +34,10 @@ pub(super) struct Embedded {
 }
 
 /// Copies the `coreos` section of an embedded cloud-config to the top level of `outer`, so that it
-/// is parsed like any other section. Users embed that document in `write_files`, because
-/// cloud-init's schema does not allow `coreos` at the top level.
+/// is parsed like any other section.
+///
+/// cloud-init's schema forbids a top-level `coreos` section. Users therefore put that section in a
+/// second cloud-config, which they embed as a file in `write_files`.
 ///
 /// `text` is the original user-data. `outer` is its YAML tree, in which variables such as
 /// `$private_ipv4` are already substituted.

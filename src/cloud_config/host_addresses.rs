@@ -12,9 +12,9 @@ use super::report::{Position, Report};
 use super::sources::{Loaded, metadata};
 use crate::host::stderr;
 
-/// The comment that marks each address line that this program writes to `/etc/environment`. When
-/// this program reads addresses from that file, it skips the marked lines, because they may be left
-/// over from an earlier boot or from the image build.
+/// The marker that `etcd-cloudinit` puts above each address that it writes to `/etc/environment`.
+/// Later runs ignore marked addresses when they read that file, because those may be left over from
+/// an earlier boot or from the image build.
 const EXPORTED: &str = "# etcd-cloudinit rewrites the next line at each boot.";
 
 /// Determines the host's IP addresses, and logs where each came from. For each kind of address, the

@@ -25,7 +25,8 @@ pub(super) fn check(text: &str, report: &mut Report) {
             top.min(indent)
         };
 
-        // Track whether the line is in another tool's section, where keys such as `tls` must not be reported.
+        // Track whether the line is in another tool's section. A key such as `tls` is not one of
+        // etcd's security settings there, so it must not cause an error.
         let starts_etcd_section = ["coreos:", "etcd:", "etcd2:"]
             .iter()
             .any(|key| line.contains(key));

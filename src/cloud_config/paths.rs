@@ -28,7 +28,8 @@ pub(super) const DOCUMENT: &str = "/etc/credstore/etcd.cloud-config";
 /// digest no longer matches, `DOCUMENT` was edited on the host.
 pub(super) const DOCUMENT_RECORD: &str = "/var/lib/etcd-cloudinit/document";
 
-/// The file that lists the services announced since boot, one per line.
+/// The file that lists the services for which `etcd-cloudinit` has set up announcers since boot,
+/// one per line. A later run uses the list to remove obsolete announcers.
 pub(super) const ANNOUNCE_RECORD: &str = "/run/etcd-cloudinit/announced";
 
 /// The directory of the files that `etcd-announce@.service` reads.

@@ -13,7 +13,7 @@ pub enum UnfitValue {
     /// The value contains a NUL byte, which would terminate it.
     #[error("contains a NUL byte")]
     Nul,
-    /// The value contains a Unicode noncharacter, such as U+FFFE. systemd would ignore the value.
+    /// The value contains a code point such as U+FFFE, which systemd treats as invalid UTF-8.
     #[error("contains the noncharacter U+{:04X}, and systemd ignores such values", u32::from(*.0))]
     Noncharacter(char),
     /// The assignment `NAME=VALUE` is longer than the kernel allows.

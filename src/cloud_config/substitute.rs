@@ -86,7 +86,7 @@ pub(super) fn substitute_hostname(value: &str, hostname: Option<&str>) -> String
     substitute_name(value, HOSTNAME, hostname)
 }
 
-/// Replaces `$hostlabel` in `value` with the host name as a single DNS label.
+/// Replaces `$hostlabel` in `value` with the host name, converted to a single DNS label.
 pub(super) fn substitute_label(value: &str, hostname: Option<&str>) -> String {
     substitute_name(value, HOST_LABEL, hostname.map(to_label).as_deref())
 }

@@ -46,7 +46,7 @@ pub struct RaftStatus {
     /// Whether this member's store hash differs from the majority's. The member then counts as
     /// damaged, and gets replaced.
     pub outvoted: bool,
-    /// Whether this member's disk is working, stalled or full.
+    /// The state of this member's disk. The member logs each change of this state.
     pub disk: DiskStatus,
 }
 

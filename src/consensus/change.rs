@@ -28,8 +28,8 @@ pub(crate) enum ClusterChange {
     JoinByPermit(JoinRequest, MemberId),
     /// Check whether the member may join, without changing anything.
     MayJoin(JoinRequest),
-    /// Promote a learner that has caught up, unless an operator asked for it to stay a learner.
-    /// Either way, delete the permit that allowed it to join.
+    /// Promote a learner that has caught up, unless an operator asked for it to stay a learner. In
+    /// both cases, delete the learner's join permit, which reserved its member ID.
     Promote(MemberId),
     /// Remove a member, dead or alive. A leader that is to be removed transfers leadership first.
     Remove(MemberId),
@@ -77,8 +77,8 @@ pub(super) enum Plan {
     ChangePermits(PermitChange, Vec<Step>),
     /// Transfer leadership: the leader itself is to be removed.
     TransferLeadership,
-    /// Postpone the change until the members that it depends on have either responded to the leader
-    /// or timed out.
+    /// Postpone the change until certain members, such as a learner that is to be promoted, have
+    /// either responded to the leader or timed out.
     AwaitResponses,
 }
 

@@ -43,8 +43,8 @@ pub(super) struct Shared {
     pub(super) watches: Arc<WatchIndex>,
     /// The channel on which the driver publishes the current revision of the rollout and drain records.
     pub(super) records_revision: watch::Sender<u64>,
-    /// A channel that serves only to count the live [`StopDelay`] guards. Each guard holds one
-    /// receiver.
+    /// A channel that counts the live [`StopDelay`] guards, which delay this member's shutdown.
+    /// Each guard is one receiver.
     stop_delays: watch::Sender<()>,
 }
 
@@ -91,9 +91,9 @@ impl Handle {
     /// Submits an encoded v3 command at once, even if the returned future is never polled. Fails in
     /// the same cases as [`Handle::write_v2`].
     ///
-    /// If `overdue` is set and the command may still be applied, a timeout is reported on that
-    /// channel, and the future keeps waiting. This lets the caller undo a command that is applied
-    /// after its timeout.
+    /// A command that times out may still be applied later. If the channel `overdue` is given, such
+    /// a timeout is sent there, and the future keeps waiting for the result. The caller can then
+    /// undo a command that is applied late.
     pub(crate) fn write_v3(
         &self,
         command: Bytes,
@@ -138,7 +138,8 @@ impl Handle {
         find_author().filter(|_| self.applied().store.check_audit_log().is_ok())
     }
 
-    /// Returns a guard that briefly delays this member's shutdown while it is held.
+    /// Returns a guard that makes this member's shutdown wait until the guard is dropped, or until
+    /// a short timeout expires.
     pub(crate) fn delay_stop(&self) -> StopDelay {
         self.shared.stop_delays.subscribe()
     }
@@ -219,7 +220,8 @@ impl Handle {
     }
 
     /// Searches the event history on the caller's thread, so that a long scan does not block the
-    /// Raft driver. Returns `None` if `since` is recent enough for the driver to do the search.
+    /// Raft driver. Returns `None` if `since` is recent. The scan is then short, and is left to the
+    /// driver.
     fn search_history(
         &self,
         interest: &Interest,
@@ -259,7 +261,8 @@ impl Handle {
         receiver.await.unwrap_or(Err(Refusal::LeadershipLost))
     }
 
-    /// Returns the health of the driver. Waits until the driver handles the request.
+    /// Asks the Raft event loop (the driver) how long its oldest WAL write has been unsynced. The
+    /// call has no timeout, so it hangs if the driver is stalled.
     ///
     /// # Errors
     ///

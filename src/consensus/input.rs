@@ -93,7 +93,8 @@ pub(crate) enum DriverRequest {
     /// Write a snapshot that replaces the applied log entries. The channel receives whether the
     /// snapshot was written.
     Snapshot(oneshot::Sender<bool>),
-    /// Transfer leadership to the given member. A leader may name any voter, a follower only itself.
+    /// Transfer leadership to the given member. If this member leads, the target may be any
+    /// reachable voter. If it is a follower, the target must be this member itself.
     TransferLeadership(MemberId),
     /// Change the membership. Only the leader accepts it.
     Change {

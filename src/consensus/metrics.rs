@@ -17,7 +17,8 @@ pub(super) const SLOW_WRITE: Duration = Duration::from_millis(100);
 /// Minimum interval between two rate-limited warnings of the same kind.
 const LINE_PERIOD: Duration = Duration::from_secs(1);
 
-/// The timeout for the file system lookup that checks the data directory.
+/// The timeout for checking that the data directory has not been moved or deleted. The check blocks
+/// if the file system hangs.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The measurements of one member since it started.
@@ -38,7 +39,7 @@ pub struct Metrics {
     pub applies: Histogram,
     /// The number of batches of log entries that took longer than 50 ms to apply.
     pub slow_applies: Number,
-    /// Duration of a write to the log, its sync included.
+    /// The duration of each write to the write-ahead log, including the sync to disk.
     pub log_writes: Histogram,
     /// The duration of the slowest recent write to the log.
     pub longest_log_write: Longest,

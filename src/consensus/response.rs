@@ -17,7 +17,7 @@ pub(crate) struct V2Written {
     pub(crate) is_duplicate: bool,
 }
 
-/// A v3 command that was committed and applied at this member.
+/// The result of a v3 command, available once this member has applied the command.
 #[derive(Debug)]
 pub struct V3Written {
     /// The reply to the command, or the error with which the v3 keyspace rejected it.

@@ -37,7 +37,8 @@ pub struct Settings {
     pub cluster: ClusterId,
     /// The id of this member, which is also its Raft node id.
     pub member: MemberId,
-    /// The number of times that the data directory was opened, which makes command ids unique across restarts.
+    /// The number of times that the data directory has been opened. It is part of each command id,
+    /// so that ids are unique across restarts.
     pub boot: u32,
     /// A random start value below 2^39 for the IDs of this process's commands and reads. It keeps
     /// IDs unique even if `boot` repeats, as after an old copy of the data directory is restored.
@@ -50,11 +51,12 @@ pub struct Settings {
     pub election_ticks: usize,
     /// A fixed election timeout in ticks that replaces the random one, to make simulations reproducible.
     pub election_ticks_fixed: Option<usize>,
-    /// The number of log entries between periodic snapshots, or `None` to disable them.
+    /// The number of log entries between periodic snapshots, or `None` to disable periodic
+    /// snapshots.
     ///
-    /// Size counts too. A snapshot is postponed while the log is small compared to the previous
-    /// snapshot. It is taken early if the log is very large, or if much of the saved data is
-    /// obsolete.
+    /// The timing also depends on size. A snapshot is postponed while the log is small compared to
+    /// the previous snapshot. It is taken early if the log is very large, or if much of the saved
+    /// data is obsolete.
     pub snapshot_every: Option<u64>,
     /// The number of log entries to keep from before a snapshot. They let a briefly disconnected
     /// follower catch up without a snapshot transfer. Fewer entries are kept if they are large.

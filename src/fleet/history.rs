@@ -14,7 +14,8 @@ use crate::fleet::rollout::ChangeOutcome;
 
 pub(crate) const HISTORY_PATH: &str = "/v2/history";
 
-/// The header in which a client sends the name of the person running it, percent-encoded. The name is not verified.
+/// The header in which a client names the person who is making the request, for the change history.
+/// The name is percent-encoded, and is not verified.
 pub(crate) const CLAIM_HEADER: &str = "x-oxetcd-claim";
 
 /// The maximum number of keys in one file for `etcdctl apply`.
@@ -48,9 +49,9 @@ pub(crate) struct WantedKeys {
     pub(crate) file: String,
     /// The prefixes that hold hook definitions.
     ///
-    /// Hosts run such a hook only if an authenticated caller wrote its key. If that is not yet so
-    /// for a key below these prefixes, an authenticated `apply` rewrites the key even if its value
-    /// is unchanged.
+    /// Hosts run a hook from a key only if the key has an authenticated author. So if a key below
+    /// these prefixes lacks one, an authenticated `apply` rewrites the key even if its value is
+    /// unchanged.
     #[serde(
         default,
         rename = "hookPrefixes",
@@ -86,7 +87,8 @@ pub(crate) struct KeyDiff {
 pub(crate) struct PlannedChange {
     /// The keys that differ, sorted.
     pub(crate) keys: Vec<KeyDiff>,
-    /// A digest of the names and versions of all keys that were compared.
+    /// A digest of the names and versions of all keys that were compared. A later `ApplyRequest`
+    /// can include it, so that the request is refused if the keys have changed since.
     pub(crate) state: String,
     /// The store's index (v2) or revision (v3) when the keys were compared.
     pub(crate) index: u64,
@@ -120,9 +122,9 @@ pub(crate) struct ApplyRequest {
 }
 
 impl KeyDiff {
-    /// Returns whether this diff writes a permanent key (one without a TTL or lease) with the value
-    /// that it already has. Such a write serves only to mark the value as having an authenticated
-    /// author.
+    /// Returns whether this diff rewrites a key with its current value, and involves no TTL or
+    /// lease. Such a write only records that the value has an authenticated author, which hosts
+    /// require for hook definitions.
     pub(crate) fn is_rewrite(&self) -> bool {
         self.after.is_some()
             && self.before == self.after
@@ -154,7 +156,7 @@ pub(crate) struct AppliedChange {
     /// The change's ID in the history, or `None` if nothing changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) id: Option<u64>,
-    /// The v2 index or v3 revision just after the change's last write.
+    /// The store's v2 index or v3 revision once all of the change's writes were applied.
     pub(crate) index: u64,
     pub(crate) added: usize,
     pub(crate) changed: usize,

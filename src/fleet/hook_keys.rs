@@ -72,9 +72,8 @@ pub(crate) struct HookGroup {
     pub(crate) api: Api,
     pub(crate) prefix: String,
     pub(crate) hosts: Vec<GroupHost>,
-    /// Whether hosts would trust hook definitions that the caller writes. They require an
-    /// authenticated author, so the caller must be authenticated, with access control on, at
-    /// cluster version 6 or later.
+    /// Whether hosts would trust the hook definitions that the caller writes. This requires an
+    /// authenticated caller, enabled access control, and cluster version 6 or later.
     pub(crate) trusts_caller: bool,
     /// Whether callers without credentials may write below the prefix.
     pub(crate) is_open_to_guests: bool,
@@ -98,8 +97,8 @@ pub(crate) struct GroupHost {
     pub(crate) fault: Option<String>,
     /// The names of the hook files on the host's disk. Each overrides a hook of the same name that is stored in a key.
     pub(crate) local_hooks: Vec<String>,
-    /// The keys that store the definitions of this host's hooks. Only keys below the group's prefix
-    /// are listed.
+    /// The keys that store the definitions of this host's hooks. Only keys below the prefix of the
+    /// enclosing `HookGroup` are listed.
     pub(crate) hook_keys: Vec<String>,
 }
 

@@ -36,7 +36,8 @@ pub(crate) struct RenewalResults {
     pub(crate) drains: u64,
 }
 
-/// A daemon's response to a successful renewal. A failed renewal gets JSON `null` instead.
+/// The local daemon's response to an announcer whose key it has renewed. If the renewal fails, the
+/// daemon sends JSON `null` instead.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct RenewalReceipt {

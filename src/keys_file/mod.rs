@@ -116,7 +116,8 @@ impl KeysFile {
     }
 
     /// Returns `key` up to and including its first hidden component, or `None` if there is none. A
-    /// hidden component starts with `_`. Only components below the file's prefix count.
+    /// hidden component starts with `_`. The components of the prefix that the keys file declares
+    /// are ignored.
     fn find_hidden_path<'k>(&self, key: &'k str) -> Option<&'k str> {
         let prefix = list_parents(key).find(|path| self.prefixes.contains_key(*path))?;
         list_parents(key).chain([key]).find(|path| {

@@ -173,11 +173,11 @@ impl Observed {
         }
     }
 
-    /// Waits until the daemon's `Status` differs from `known` in its `role` or in `expired`, which
-    /// reports an expired certificate.
+    /// Waits until the daemon's role, or its report of an expired certificate (`expired`), differs
+    /// from `known`.
     ///
-    /// On a worker, only a change of the route to the members wakes this method. The caller must
-    /// therefore also check periodically for expired certificates.
+    /// A worker compares them only when its route to the members changes. The caller must therefore
+    /// also check periodically for expired certificates.
     async fn changed(&mut self, known: &Status, tls: &Tls) {
         loop {
             self.wait_for_update().await;
@@ -250,7 +250,8 @@ async fn supervise(
             expiry_checked = Instant::now();
         }
 
-        // Reload changed certificates without a SIGHUP, because etcd 3 rereads them at each handshake and users rely on it.
+        // When configured like etcd 3, reload changed certificates without waiting for a SIGHUP.
+        // Users expect this, because etcd 3 rereads its certificates at each handshake.
         if reload.current.is_etcd3 {
             let previous = std::mem::replace(&mut certificates, fingerprint(&reload.current));
             if previous != certificates {
@@ -333,13 +334,13 @@ async fn check_liveness(condition: &Observed, limit: Duration) -> Result<(), Sta
     }
 }
 
-/// The status of a server. It is displayed as one line.
+/// The parts of the status line that the daemon sends to systemd.
 #[derive(PartialEq)]
 struct Status {
     /// A description of the server's role, its leader and the number of members.
     role: String,
-    /// The part of a member's status line that changes with every write: the index, the term and
-    /// any divergence warning.
+    /// The end of a member's status line: the index, the term and any divergence warning. It is
+    /// kept apart from `role`, because the index changes with every write.
     progress: String,
     /// When the server's certificate expired, if it has.
     expired: Option<Timestamp>,
@@ -379,7 +380,6 @@ fn describe(condition: &Condition) -> Status {
     }
 }
 
-/// Describes a member's role, leader, index and term.
 fn describe_member(view: &AppliedState) -> Status {
     let status = &view.raft_status;
     let members = view.configuration.voters.len();

@@ -12,13 +12,15 @@ use crate::consensus::{DriverInput, InputSender, Metrics};
 use crate::host::block_device::BlockDevice;
 use crate::util::tick::aligned_interval;
 
-/// The polling interval for the kernel's I/O counters.
+/// The interval between checks that the data directory is still in place and that its disk is not
+/// stuck.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The timeout after which a disk that completes none of its pending requests counts as stuck.
 const STUCK_AFTER: Duration = Duration::from_secs(3);
 
-/// Monitors the WAL and the disk that holds `directory`, until the Raft driver stops.
+/// Tells the Raft driver if the data directory is moved or deleted, and whenever I/O on its disk
+/// gets stuck or recovers.
 pub(super) async fn watch(directory: PathBuf, metrics: Arc<Metrics>, inputs: InputSender) {
     let mut device = BlockDevice::of(&directory);
     let mut ticks = aligned_interval(INTERVAL);

@@ -23,9 +23,9 @@ pub(super) fn start(
     leader: watch::Receiver<Option<Member>>,
 ) {
     let (connector, reloads) = if let Some(managed) = &tls.managed {
-        // Authenticate to the members with this host's certificate. Remote clients cannot borrow
-        // that identity: a standby cannot check whether they are enrolled, so it forwards only
-        // requests from its local Unix socket.
+        // Authenticate to the members with this host's certificate. Remote clients cannot gain this
+        // host's rights that way, because a standby with managed TLS forwards only requests from
+        // its local Unix socket. (It cannot check whether a remote client is enrolled.)
         let mut connector = managed.tls.connector.clone();
         connector.is_required = true;
         (connector, None)
@@ -77,8 +77,9 @@ fn open_connector(config: &MemberConfig) -> Result<Connector, Error> {
             Connector::open(Trust::Only(ca), identity.cloned())
         }
         (None, peer_ca) => {
-            // Also trust the certificate chain that this host serves to its own clients. The
-            // members may serve the same certificate, or one from the same CA.
+            // In addition to the system's CAs and any peer CA, trust the certificate chain that
+            // this host serves to its own clients. The members may serve the same certificate, or
+            // one from the same CA.
             let own_certificate = config.client_tls.iter().map(|files| files.cert.clone());
             let files: Vec<_> = own_certificate.chain(peer_ca).collect();
             if files.is_empty() {

@@ -1,4 +1,5 @@
-//! Delivers messages and events from a member's peer links to its driver.
+//! Delivers the messages and connection events from a member's peers to its Raft event loop (the
+//! driver).
 
 use std::sync::Arc;
 use std::thread;

@@ -73,9 +73,9 @@ impl ManagedTls {
         }))
     }
 
-    /// Waits until this member's store shows that managed TLS has turned on access control. If the
-    /// cluster has not done so yet, or has since disabled access control, proposes turning it on
-    /// with `self.roles`. This method is cancel-safe.
+    /// Turns on access control for managed TLS, with the roles in `self.roles`, and waits until
+    /// this member has applied that change. Does nothing if managed TLS has already turned on
+    /// access control, and it is still on. This method is cancel-safe.
     pub(super) async fn secure(&self, service: &Service) -> Result<(), Failure> {
         let is_secured = || service.applied().store.is_secured();
         while !is_secured() {
@@ -178,7 +178,6 @@ pub(super) fn check_kept(config: &MemberConfig) -> Result<(), Failure> {
     Err(Failure::Options(Refusal::lacks_tls_mode().to_string()))
 }
 
-/// Warns if this member runs with `-tls off` although its cluster uses managed TLS.
 pub(super) fn warn_if_declined(config: &MemberConfig) {
     if config.managed.is_declined {
         warn!(

@@ -92,7 +92,8 @@ pub(super) enum MemberEvent {
     /// The member has applied enough of the log to serve clients.
     Ready,
     Removed,
-    /// The member's store is damaged, and its peers have a quorum without it.
+    /// The member's store is damaged. The member can safely be replaced, because its peers have a
+    /// quorum without it.
     Damaged(String),
 }
 
@@ -264,8 +265,9 @@ impl Member {
     /// - [`Failure::Other`]: the disk failed, the driver stopped, or another member has the same name or address.
     pub(super) async fn next_event(&mut self) -> Result<MemberEvent, Failure> {
         let event = self.wait_for_event().await;
-        // Report a vanished directory in preference to any other error. Other errors allow an
-        // automatic restart, which might create a new, empty cluster.
+        // If the data directory has vanished, report that instead of any other error. After other
+        // errors the daemon may be restarted automatically, and without its data it might then
+        // create a new, empty cluster.
         self.handle.metrics().check_log().map_err(|vanished| {
             Failure::Directory(format!(
                 "{vanished}. This member has stopped. Put the directory back or restore a backup (etcdctl snapshot \
@@ -416,9 +418,8 @@ impl Member {
 
 /// Returns the credentials that this member accepts from joining hosts.
 ///
-/// A host can normally join by presenting the cluster's discovery token. That is the token saved in
-/// the data directory, not the one in the current options. An operator revokes it in either of two
-/// ways:
+/// They include the discovery token that is saved in the data directory, even if `-discovery` now
+/// names another token. An operator revokes the saved token in either of two ways:
 ///
 /// - By turning on managed TLS.
 /// - By setting a peer secret and removing `-discovery`.

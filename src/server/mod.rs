@@ -100,7 +100,8 @@ enum Role {
     Joining(Box<Member>, Box<Standby>),
     /// A member that was removed permanently. As in etcd 3, the server stops instead of becoming a standby.
     Removed(Box<Member>),
-    /// A change of role, as from standby to member, has failed. The server stops.
+    /// No role, because a role change has failed, for example from standby to member. The server
+    /// stops.
     None,
 }
 
@@ -217,8 +218,7 @@ impl Server {
         Ok(server)
     }
 
-    /// Returns a shared handle to the server's certificates and secrets, with which they can be
-    /// reloaded.
+    /// Returns a shared handle for reloading the server's certificates and secrets.
     pub fn tls(&self) -> Tls {
         self.tls.clone()
     }

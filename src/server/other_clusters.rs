@@ -27,7 +27,7 @@ use crate::wal::{DataDir, Founding};
 /// The interval between probes of a reachable peer, to learn which cluster it belongs to.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The time between two warnings about the same host.
+/// The interval at which to repeat the warning that a peer belongs to a different cluster.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The maximum time to wait for a starting peer to report itself as a member.
@@ -136,9 +136,9 @@ impl OtherClusters {
 
     /// Keeps dialing a configured peer address for as long as it belongs to no member.
     ///
-    /// The host at that address may have been removed after `removeDelay`, and then reinstalled.
-    /// The connection tells the host that this cluster exists, so that it joins instead of founding
-    /// a new one.
+    /// The host at that address may be a former member that was removed for being down longer than
+    /// `removeDelay`, and was then reinstalled. The connection tells the host that this cluster
+    /// exists, so that it joins instead of founding a new one.
     async fn watch_address(&self, address: &Address) {
         let is_there = |member: &Member| MemberSpec::from(member.clone()).is_at(address);
         let mut members = self.known.members();
@@ -176,8 +176,8 @@ impl OtherClusters {
     /// Watches for connections from another cluster while this cluster has only one member. Returns
     /// a failure if this member should stop and join the other cluster.
     ///
-    /// Such connections arrive if this host was reinstalled while all other members were down, and
-    /// so founded a new cluster.
+    /// A member that is reinstalled while all other members are down founds a new cluster. When the
+    /// other members come back, they still connect to its address.
     async fn watch_callers(&self) -> Option<Failure> {
         let mut callers = self.access.port.foreign_members();
         loop {

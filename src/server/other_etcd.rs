@@ -10,13 +10,13 @@ use crate::host::Failure;
 use crate::host::systemd::sandbox::DATA_DIRECTORY;
 use crate::wal::find_replaced;
 
-/// The environment variable that names a file listing the data directories of upstream etcd on this
-/// host.
+/// The environment variable that holds the path of a list file. That file names the data
+/// directories of any upstream etcd on this host.
 const LIST: &str = "OXETCD_OTHERS_LIST";
 
-/// The environment variable that names the data directory of an original etcd on this host.
-/// oxetcd's package sets it only if that etcd ran more recently than oxetcd, so that `check` can
-/// refuse to start with outdated data.
+/// The environment variable that names the data directory of an upstream etcd on this host.
+/// oxetcd's package sets the variable only if that etcd ran more recently than oxetcd. `check` can
+/// then refuse to start oxetcd with its own, older data.
 const NEWER: &str = "OXETCD_NEWER_DATA";
 
 /// Fails if an existing etcd on this host has data that oxetcd would ignore when started with the

@@ -17,7 +17,6 @@ use crate::http::{
 use crate::limits;
 use crate::net::RuntimeThread;
 
-/// Logs the version, the data directory and the listening addresses.
 pub(super) fn log_addresses(config: &MemberConfig, (client, peer): &(String, String)) {
     info!("etcd 0.4.6 (oxetcd {})", env!("CARGO_PKG_VERSION"));
     let name = &config.name;

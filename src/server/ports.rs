@@ -28,7 +28,8 @@ pub(crate) struct Port {
     flag: &'static str,
     runtime: Handle,
     protocols: Protocols,
-    /// A Unix socket that also serves the port's endpoint, once the port is open.
+    /// The listener for `-unix-socket`, held here until the port opens. It then serves the same API
+    /// as the port.
     socket: Option<std::os::unix::net::UnixListener>,
     /// The extra sockets bound for `-v3-addr`, held here until the port opens.
     v3_sockets: Vec<TcpSocket>,
@@ -48,8 +49,8 @@ enum State {
     /// A listening socket inherited from systemd. Connections wait in its accept queue until the
     /// daemon starts serving.
     Inherited(std::net::TcpListener),
-    /// An open port. Holds the channel that replaces its request handler, and the task that serves
-    /// its connections.
+    /// An open port. Holds a channel for replacing the port's request handler, and the task that
+    /// serves the port's connections.
     Open(watch::Sender<Endpoint>, JoinHandle<()>),
     Failed,
 }

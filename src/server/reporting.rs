@@ -44,7 +44,6 @@ const REPORT_PAUSE: Duration = Duration::from_millis(100);
 /// Polling is needed because not every change sends a notification.
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Creates the reporter that builds this host's status report.
 pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter> {
     let report = Report {
         name: config.name.clone(),
@@ -173,7 +172,8 @@ impl WorkerReports {
                 continue;
             };
 
-            // Try another member if this one ignored the heartbeat: during an upgrade, its release may not support reports.
+            // If `member` ignored this worker's heartbeat, send the heartbeat to another member.
+            // During an upgrade, `member` may run a release that does not support status reports.
             if result.is_none() {
                 let mut others = upstream.route.borrow().members.clone();
                 others.retain(|other| *other != member);

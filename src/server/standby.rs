@@ -68,8 +68,8 @@ impl Standby {
         }
     }
 
-    /// Creates a temporary standby for a host whose member is being replaced because its data is
-    /// damaged. The standby redirects clients to the leader, and never tries to join.
+    /// Creates a temporary standby, which runs while this host's damaged member is being replaced.
+    /// The standby redirects clients to the leader, and never tries to join.
     ///
     /// `stop` must be the sender for the stop signal in `policy`.
     pub fn of_damaged(
@@ -105,7 +105,7 @@ impl Standby {
         Endpoint::Standby(Port::Monitoring, self.pages.clone())
     }
 
-    /// Returns the request handler for the peer port.
+    /// Returns the handler that serves the peer port while this host is a standby.
     pub fn peer_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Peer(PeerPages::Standby), self.pages.clone())
     }

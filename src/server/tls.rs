@@ -187,7 +187,8 @@ impl Tls {
         Ok(prepared)
     }
 
-    /// Returns the earliest expiry time among the ports' expired certificates, or `None` if none has expired.
+    /// Returns when the first of the client and peer certificates expired, or `None` if neither has
+    /// expired.
     pub(super) fn find_expired(&self) -> Option<Timestamp> {
         let expiries = [&self.client, &self.peer]
             .into_iter()
@@ -208,7 +209,6 @@ impl Tls {
             .collect()
     }
 
-    /// Returns a warning for each expired CA of the client port or the peer port.
     pub(super) fn describe_expired_cas(&self) -> BTreeSet<String> {
         let acceptors = [&self.client, &self.peer].into_iter().flatten();
         acceptors.flat_map(Acceptor::describe_expired_cas).collect()
@@ -266,8 +266,8 @@ fn check_certificate_usage(config: &MemberConfig) -> [Result<Option<String>, Fai
     })
 }
 
-/// Returns a client for the configured discovery token, if there is one. The discovery service's certificate must be signed
-/// by a system CA or a configured CA.
+/// Returns a client for the discovery service, or `None` if `-discovery` is not set. The service's
+/// certificate must be signed by a system CA or a configured CA.
 ///
 /// # Errors
 ///

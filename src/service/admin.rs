@@ -38,8 +38,8 @@ impl Service {
             store.check_paths(grant).map_err(ServiceError::Access)?;
         }
 
-        // Try the change on a copy of the store first, to get a typed error. A command that fails
-        // in the Raft log returns only an error text.
+        // Try the change on a copy of the store first, to get a typed error. Once the change is
+        // submitted through Raft, a failure comes back only as text.
         let created = match store.clone().change_rules_and_ranges(&change) {
             Err(Refusal::InvalidName(name)) if !name.is_empty() => {
                 Err(Refusal::Invalid(NAME_NEEDS_VERSION))

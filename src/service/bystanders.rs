@@ -34,9 +34,11 @@ impl Bystanders {
         }
 
         let records = by_client.entry(host.clone()).or_default();
-        // A failure normally keeps a client's hook from retrying the same values. Forget the
-        // failure if the hook has restarted (`seen` is 0), so that the operator has a way to force
-        // a retry. `rollout resume` cannot do that: it changes only replicated records, and a
+        // A recorded failure keeps the client's hook from retrying the same values. Forget the
+        // failure if the hook has restarted (`seen` is 0), so that an operator can force a retry by
+        // restarting the hook.
+        //
+        // The usual way to retry, `etcdctl rollout resume`, changes only replicated records. A
         // client's records exist only in this member's memory.
         if request.seen == 0 {
             records.rollouts.remove(&group);

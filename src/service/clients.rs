@@ -57,9 +57,10 @@ impl Service {
                 cas: tls.cas().iter().map(P256Key::id).collect(),
             },
             replaces: None,
-            // `terms` needs cluster version 5, which `has_key_details` checks. If there is an
-            // expiry, include `terms` at any version, because no other field can carry it. An older
-            // cluster then refuses the change, instead of enrolling a client that never expires.
+            // Send `terms` if the cluster supports it (`has_key_details`, from cluster version 5
+            // on). If the client has an expiry, which only `terms` can carry, send it to an older
+            // cluster too. That cluster then refuses the change, instead of enrolling a client that
+            // never expires.
             terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
                 time,
                 expiry,

@@ -173,8 +173,8 @@ impl Service {
 
     /// Lists the services that `host` last reported, for inclusion in a drain or similar request.
     ///
-    /// Returns an empty list if the cluster has a rollout coordinator (from cluster version 6 on).
-    /// The coordinator reads the hosts' reports and checks their permissions itself.
+    /// Returns an empty list from cluster version 6 on. The rollout coordinator then reads the
+    /// services from the host's report, and checks the host's permissions itself.
     pub(super) fn list_reported_services(
         &self,
         reports: &Reports,

@@ -18,8 +18,8 @@ use crate::host::log_limit::RepeatFilter;
 use crate::store::Store;
 use crate::util::tick::wait_for_tick;
 
-/// The interval at which the leader removes obsolete rollout and drain records. These belong to
-/// revoked hosts, or to enrolled clients, which release 0.2.0 registered in rollouts.
+/// The interval at which the leader removes the rollout and drain records of revoked hosts and of
+/// enrolled clients. Clients do not take turns, but release 0.2.0 created records for them.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Service {
@@ -37,8 +37,9 @@ impl Service {
         Ok(self.free_reboot_lock(is_own).await? || had_records)
     }
 
-    /// Evicts a worker that has the same name as a member. Only the worker's reboot lock and reboot
-    /// drain are removed, because the other records under that name belong to the member.
+    /// Evicts a worker that has the same name as a member. Only releases the worker's reboot lock,
+    /// and ends the drain that its reboot began. The other records under that name belong to the
+    /// member, so they stay.
     async fn evict_namesake(&self, name: &str, view: &View) -> Result<(), RecordError> {
         let has_name = |holder: &RebootHolder| holder.host.as_deref() == Some(name);
         self.free_reboot_lock(|holder| holder.is_worker && has_name(holder))
@@ -58,13 +59,14 @@ impl Service {
     }
 
     /// Periodically removes stale rollout and drain records while this member is the leader.
-    /// Returns immediately without managed TLS.
+    /// Returns immediately if managed TLS is off.
     ///
-    /// It removes two kinds of records:
+    /// Two kinds of record are stale:
     ///
-    /// - Those of revoked hosts. They remain if the revocation was interrupted, raced with the
-    ///   host's last request, or was made by oxetcd 0.2.0.
-    /// - Those of enrolled clients, which oxetcd 0.2.0 registered in rollouts.
+    /// - Records of revoked hosts. They are left behind if the revocation was interrupted, raced
+    ///   with the host's last request, or was made by oxetcd 0.2.0.
+    /// - Records of enrolled clients. Clients take no turns, but oxetcd 0.2.0 registered them in
+    ///   rollouts.
     pub(crate) async fn keep_evicting(self: Arc<Self>) {
         let mut failures = RepeatFilter::default();
         while self.registrar.is_some() {

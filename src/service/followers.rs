@@ -16,8 +16,8 @@ use crate::fleet::rollout::state::FollowerName;
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The longest that one request waits for hooks to apply a change of an announced key. It is
-/// shorter than the timeouts of clients and proxies.
+/// The maximum time that one request waits for hooks to apply a change of an announced key. It is
+/// short, so that the member responds before a client or proxy times out.
 const WAIT_MAX: Duration = Duration::from_millis(700);
 
 /// The timeout for collecting host reports from the other members.
@@ -104,9 +104,9 @@ fn find_progress(
         let mut behind = list_followers(store, &sender, &heard.report, is_behind);
         behind.retain(|follower| follower.follows(store, query.api, &query.key));
 
-        // `changed_at` is `None` if the key's last change is no longer in the history. In that case
-        // `is_behind` uses `query.index`, which a hook may never reach even though it has applied
-        // the change. So do not wait for the hooks that report being up to date.
+        // If the key's last change is no longer in the history, do not wait for hooks that report
+        // being up to date. `is_behind` then compares with `query.index`, which may be later than
+        // the change. A hook that has applied the change may never reach that index.
         if changed_at.is_none() {
             behind.retain(|follower| !follower.is_idle);
         }
@@ -139,11 +139,12 @@ fn find_progress(
     }
 }
 
-/// Lists the hooks in `report` that announcers must wait for, such as a load balancer's hook.
-/// Includes only hooks that match `is_wanted`, and skips a hook in two cases:
+/// Lists the hooks in `report` that announcers must wait for, such as a load balancer's hook. Skips
+/// a hook in any of these cases:
 ///
-/// - The report's `sender` lacks permission to read one of the hook's keys.
-/// - The hook is failing, and its host is drained.
+/// - It does not match `is_wanted`.
+/// - It watches a key that the report's `sender` may not read.
+/// - It is failing, and its host is drained.
 pub(super) fn list_followers(
     store: &Store,
     sender: &Principal,

@@ -182,8 +182,8 @@ impl Registrar {
 }
 
 impl Activity {
-    /// Returns whether the host with the public key `key` has not checked in for at least
-    /// [`SILENCE`]. Time before this member became the leader does not count.
+    /// Returns whether the enrolled host with the public key `key` has been silent for at least
+    /// [`SILENCE`]. Only the time since this member became the leader counts.
     fn is_silent(&mut self, key: KeyId, time_as_leader: Duration, now: Instant) -> bool {
         // If the leader has no check-in from this host, measure the silence from now. Another
         // member may have only just enrolled the host.
@@ -221,7 +221,8 @@ impl Service {
         self.applied().store.hosts().admits(caller)
     }
 
-    /// Returns this member's CA keys, with the current CA first. The list is empty without managed TLS.
+    /// Returns the public keys of this member's CAs, with the current CA first. The list is empty
+    /// without managed TLS.
     pub(crate) fn cas(&self) -> Vec<P256Key> {
         self.registrar()
             .map(|registrar| registrar.tls.cas())
@@ -307,8 +308,8 @@ impl Service {
                 .map(|(key, _)| *key)
                 .collect();
             for keys in keys.chunks(KEYS_MAX) {
-                // Ignore a failure, because the workers check in again within seconds, and those
-                // check-ins are relayed too.
+                // Ignore a failure to reach the leader. Each worker contacts this member again
+                // within seconds, so a later message to the leader will list it again.
                 let request = Presence::Heard(keys.to_vec());
                 let _ = registrar.administration.send_presence(&request).await;
             }
@@ -325,9 +326,9 @@ impl Service {
         let time_as_leader = self.find_time_as_leader();
         let now = Instant::now();
 
-        // Ignore the request unless this member is the leader. If a follower recorded the workers'
-        // check-ins from `request`, it would relay them to the leader as new ones. The leader
-        // timestamps check-ins on arrival, so they would seem more recent than they are.
+        // Only the leader records the worker check-ins that other members relay. A follower would
+        // relay them a second time. They would then seem more recent than they are, because the
+        // leader timestamps check-ins on arrival.
         if time_as_leader.is_zero() {
             return false;
         }
@@ -382,8 +383,8 @@ impl Service {
                 return self.enrol(application).await.map(|()| None);
             }
             Err(error) => {
-                // `Unprotected` means that access control is disabled, in which case a member with
-                // managed TLS refuses all enrolled hosts. Still record that this host is alive,
+                // A member with managed TLS refuses all enrolled hosts while access control is
+                // disabled (`Unprotected`). Record that this host is alive despite the refusal,
                 // because a host that seems to be gone could lose its name to another host.
                 if matches!(error, HostError::Unprotected) {
                     self.registrar()?.note_check_in(*key);
@@ -454,12 +455,12 @@ impl Service {
         found
     }
 
-    /// Returns one *endorsement* per current peer secret: a MAC of `key`, the ID of a host's TLS
-    /// key.
+    /// Returns one *endorsement* of `key`, the ID of a host's TLS key, for each current peer
+    /// secret. An endorsement is a MAC of that ID.
     ///
-    /// An endorsement lets the host prove later that it was given the CA of that secret. The host
-    /// needs this proof if the cluster's record of the host lists only obsolete CAs, for example
-    /// after a restore from backup.
+    /// Each peer secret has its own CA, and the endorsement proves that the host was given that CA.
+    /// The host needs this proof if the cluster's record of the host lists only obsolete CAs, for
+    /// example after a restore from backup.
     pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {
         self.registrar()
             .map(|registrar| registrar.tls.endorse(key))
@@ -497,8 +498,8 @@ impl Service {
             expiry,
         } = self.verify_join_token(token.as_deref().unwrap_or_default())?;
 
-        // Wait until this member has applied all committed entries, so that the host records are
-        // current. A deposed leader cannot get past this wait with stale records.
+        // Perform a linearizable read, so that this member's host records are current. This also
+        // keeps a deposed leader from using stale records.
         self.barrier().await?;
 
         let holder = self
@@ -583,7 +584,8 @@ impl Service {
         self.applied().store.version() >= ClusterVersion::V5
     }
 
-    /// Validates a host change against the local store, and then commits it.
+    /// Validates a change of the enrolled hosts against the local store, and then commits it
+    /// through Raft.
     pub(crate) async fn change_hosts(&self, change: &HostChange) -> Result<(), HostError> {
         self.try_change(change)?;
         self.commit(change).await

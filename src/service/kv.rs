@@ -72,10 +72,10 @@ impl Service {
             };
             let Some((check, redaction)) = permit else {
                 let rules = self.applied().store.access_hash();
-                // If the access rules have changed since this loop's previous attempt, the denial
-                // may be wrong. The old rules may have required no login, so the request's
-                // credentials may never have been checked. Return `RulesChanged` instead, so that
-                // the client resends the request and is authenticated under the new rules.
+                // Return `RulesChanged` instead of `Denied` if the access rules have changed since
+                // the previous attempt. The old rules may have allowed anonymous writes, so the
+                // request's credentials may be valid but unchecked. The client then resends the
+                // request, and is authenticated under the new rules.
                 let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };

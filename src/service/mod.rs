@@ -101,7 +101,8 @@ pub(crate) enum ServiceError {
     Denied,
     #[error(transparent)]
     Store(#[from] store::Error),
-    /// The request was applied before, and its response is no longer kept.
+    /// The request is a retry of a write that was already applied, and the original response is no
+    /// longer cached.
     #[error(transparent)]
     Duplicate(store::Error),
     /// A change of users or roles was refused, for example because the user does not exist.
@@ -132,9 +133,10 @@ impl Clock {
         let now = applied.now();
         let mut zero = applied.store.wall_clock_zero();
         if zero == WallTime::default() {
-            // Converting deadlines to wall time needs `zero`, the wall time at which the cluster's
-            // clock read zero. A migrated store lacks that time until the leader has seen a key
-            // with a TTL. Until then, estimate it from this host's wall clock.
+            // The store has not recorded `zero`, the wall time at which the cluster's clock read
+            // zero. Estimate it from this host's wall clock, so that deadlines can still be
+            // converted to dates. This is needed after a migration, until the leader has seen a key
+            // with a TTL.
             let wall = crate::consensus::wall_clock().as_nanos();
             zero = WallTime::from_nanos(wall.saturating_sub(now.as_nanos()));
         }

@@ -12,13 +12,12 @@ use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, Rollou
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The maximum time for which the daemon that holds a turn must be silent before it is presumed
-/// dead. This cap applies only to requests that take no service down.
+/// The cap on how long the daemon that holds a turn must be silent before it is presumed dead. This
+/// cap applies only to requests that take no service down.
 ///
-/// A request from a second daemon with the holder's host name may come from a restarted daemon, or
-/// from a cloned host. To rule out a clone, the request normally waits unless the holder has been
-/// silent since the second daemon started. Without the cap, one late message from a dead holder
-/// could block the request indefinitely.
+/// A new daemon with the holder's host name may be a restart of the holder, or a clone. To rule out
+/// a clone, its requests normally proceed only if the holder has been silent since the new daemon
+/// started. Without the cap, one late message from the holder could block them indefinitely.
 const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The margin by which a daemon's uptime must exceed the age of a rollout turn, for `predates_turn`
@@ -73,8 +72,8 @@ impl Service {
 /// Blocks a rollout request if another daemon with the same host name, such as a clone, may hold
 /// the turn. Returns the verdict for a blocked request, or `None` if the request may proceed.
 ///
-/// The other daemon may get the turn right after this check. That race is harmless, because this
-/// request is then rejected as outdated.
+/// The other daemon may get the turn right after this check. That race is harmless: granting the
+/// turn changes the host's record, so this request is then rejected as outdated.
 pub(super) async fn fence_copies(
     store: &Store,
     reports: &Reports,
@@ -114,10 +113,11 @@ pub(super) async fn fence_copies(
 
     let uptime = host.instance.map_or(Duration::ZERO, |sender| sender.uptime);
     let required_silence = match condition {
-        // Another daemon with the sender's host name holds the turn. Choose how long that daemon
-        // must be silent before it is presumed to have exited. Use the minimum if the sender has an
-        // unfinished change on disk, because the sender is then most likely the same host after a
-        // daemon restart, not a clone.
+        // Another daemon with the sender's host name holds the turn. It is presumed to have exited
+        // once it has been silent for long enough.
+        //
+        // Require the shortest silence if the sender has an unfinished change on disk. The sender
+        // is then most likely the same host after a daemon restart, not a clone.
         Some(Condition::Unfinished) => Duration::ZERO,
         Some(Condition::Working) => uptime,
         Some(Condition::New) | None => uptime.min(HARMLESS_WAIT_MAX),
@@ -125,9 +125,9 @@ pub(super) async fn fence_copies(
 
     // Make the sender wait in either of two cases:
     //
-    // - The sender is known to be a second host with the same name. The first host may still be
-    //   running the hook's command, even if its daemon has exited.
-    // - The daemon that holds the turn may still be alive.
+    // - The sender is known to be a different machine (`is_working_copy`). The holder's machine may
+    //   still be running the hook's command, even if its daemon has exited.
+    // - The holder's daemon may still be alive.
     if is_working_copy || !reports.has_ended(name, holder, required_silence).await {
         return Ok(Some(wait_for_namesake(name, &request.step)));
     }
@@ -170,11 +170,11 @@ fn comes_from_turn(request: &Request) -> bool {
     }
 }
 
-/// Helps to tell a cloned host from a restarted one, when two daemons have used the host name
-/// `name`. Returns whether the second daemon, judging by its `uptime`, was already running when the
-/// first got its rollout turn. Such an overlap suggests a clone.
+/// Returns whether a daemon with this `uptime` was already running when another daemon with the
+/// same host name got its rollout turn. If so, the host was probably cloned rather than restarted.
 ///
-/// Uses only replicated state, because host reports are lost if all members restart.
+/// Reads the turn's start time from the store, because host reports are lost if all members
+/// restart.
 fn predates_turn(store: &Store, group: &Group, name: &str, uptime: Duration) -> bool {
     let table = store.records().table();
     let Some(participant) = table.and_then(|table| table.state().participant(name, group)) else {

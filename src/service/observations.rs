@@ -129,8 +129,8 @@ impl ObservedFleet {
             return None;
         }
 
-        // Normalization has dropped the keyspace and the leading slash of `key`. Try each
-        // combination that exists in the store.
+        // `key` is normalized, so it could be a v2 key, or a v3 key with or without a leading
+        // slash. Try each form that exists in the store.
         let absolute = format!("/{key}");
         let spellings = [(Api::V2, &*absolute), (Api::V3, &*absolute), (Api::V3, key)];
         let follower = spellings

@@ -321,9 +321,9 @@ fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
     results.into_values().collect()
 }
 
-/// Avoids listing a hook twice. A hook that is defined in a key has one result for loading its
-/// definition (`hooks-from`), and one for running it. If a host has both, removes the first,
-/// provided that the load succeeded.
+/// Removes results that would list the same hook twice. A hook that is defined in a key can have
+/// two results per host: one for loading its definition (`hooks-from`), and one for running it. If
+/// both exist and loading has succeeded, only the result for running is kept.
 fn hide_redundant_loads(results: &mut Vec<HookResult>) {
     let hooks: BTreeSet<(String, String)> = results
         .iter()

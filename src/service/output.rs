@@ -1,11 +1,12 @@
-//! Keeps the command output of failed hook steps out of the Raft log, and shows it to authorized
-//! callers.
+//! Shows the output of a hook's failed command to authorized callers. The output may contain
+//! secrets, so it is kept out of the Raft log.
 //!
 //! The output reaches the members in two ways:
 //!
-//! - A hook with `rollout` sends it along with the failure, so it is available as soon as the
-//!   rollout halts.
-//! - Every hook puts it in the host's status report, so it survives a restart of the members.
+//! - A hook with `rollout` sends the output when it reports the failure, so that the output is
+//!   available as soon as the rollout halts.
+//! - Every hook puts the output in the host's status report, so that it survives a restart of the
+//!   members.
 
 use futures_util::future::join_all;
 
@@ -189,9 +190,9 @@ fn find_reported(
     let hook = hooks.find(|hook| hook.name == group.hook)?;
     let mut output = hook.failure.as_ref()?.output.clone();
 
-    // Show the output only to root if the request that caused the halt was unauthenticated.
-    // `is_for_readers` shows it to anyone who can read the keys listed in that request, and a local
-    // user could have forged that list.
+    // Restrict the output to root if the failure that caused the halt was reported without
+    // authentication. `is_for_readers` would show it to anyone who may read the hook's keys. The
+    // list of those keys comes from the same report, so a local user could have forged it.
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

@@ -78,7 +78,7 @@ impl Passwords {
     ///
     /// # Errors
     ///
-    /// [`Busy`]: no hashing permit became available in time.
+    /// [`Busy`]: the request timed out while waiting for other passwords to be hashed.
     pub(crate) async fn hash(&self, password: String) -> Result<String, Busy> {
         let hash = move || {
             let salt = SaltString::generate(&mut OsRng);

@@ -14,7 +14,8 @@ use crate::store::{Command, Content, NodeView, Outcome, Path, Store, Transaction
 /// lock.
 const ATTEMPTS_MAX: usize = 20;
 
-/// A snapshot of one reboot lock. locksmith keeps a separate lock for each group of hosts.
+/// A snapshot of one reboot lock. There can be several, because locksmith (CoreOS's reboot manager)
+/// keeps a lock for each group of hosts.
 struct Lock {
     node: NodeView,
     semaphore: Semaphore,
@@ -114,9 +115,10 @@ impl Lock {
             ttl: None,
         }];
 
-        // Also delete the holder's `Note`, a key that is named after the holder's machine id.
-        // Anyone who can write the lock could put `../` in an id to get another key deleted, so
-        // check that the normalized path still ends in the id.
+        // Also delete the holder's `Note`, the key that stores its host name. That key's path is
+        // built from the holder's machine id, which anyone who can write the lock can forge. Check
+        // that the normalized path still ends in the id, so that `../` in an id cannot get another
+        // key deleted.
         let note = Path::parse(&Note::key(&holder.machine_id)).ok();
         let note = note.filter(|path| path.name() == holder.machine_id);
         if let Some(path) = note

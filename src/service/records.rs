@@ -36,9 +36,9 @@ impl Service {
         Ok(list_visible(&self.read_latest().await?, caller, &[]))
     }
 
-    /// Lists the rollouts and drains that the caller may see. Unlike [`Service::list_records`],
-    /// also shows a rollout if its keys overlap an entry of `query.prefixes` that the caller may
-    /// read.
+    /// Lists the rollouts and drains that the caller may see, as [`Service::list_records`] does.
+    /// For each prefix in `query.prefixes` that the caller may read, also lists the rollouts whose
+    /// keys overlap that prefix.
     ///
     /// For each visible rollout in `query.probe`, first asks the hosts to confirm that they are up
     /// to date. Does not wait for their confirmations.
@@ -196,10 +196,10 @@ impl Service {
                 };
                 for key in keys.iter().filter(|key| !is_fully_readable(key)) {
                     check_gap(&store, group.api, key, gap)?;
-                    // `gap` says what the hook may not read, such as a watched key itself or the
-                    // keys below it. A hook with several keys reports only one `gap` for all of
-                    // them, and it may be wrong for this key. So check both the key and its
-                    // subtree.
+                    // `gap` says which part the hook lacks permission to read, such as a watched
+                    // key itself or the keys below it. A hook with several keys reports only one
+                    // `gap`, which may describe another of its keys. So assume that either part of
+                    // this key may be unreadable.
                     if keys.len() > 1 {
                         check_gap(&store, group.api, key, Gap::Key)?;
                         check_gap(&store, group.api, key, Gap::Below)?;
@@ -269,10 +269,10 @@ impl Service {
             .to_queue(&|below| store.list_announced(below))
             .queue_status(host, group);
 
-        // `response.verdict` was decided earlier than `queue_status`, and the queue may have moved
-        // in between. If the verdict is `Wait`, report the place that matches it, so that the
-        // response is consistent. If that place is outdated, the host's next long poll returns at
-        // once with the new place.
+        // The queue may have moved since `response.verdict` was decided, so `queue_status` could
+        // contradict a `Wait` verdict. Derive `queue_status.place` from the verdict to keep the
+        // response consistent. An outdated `place` is harmless, because the host's next long poll
+        // corrects it at once.
         if let Verdict::Wait(obstacle) = &response.verdict
             && !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
         {

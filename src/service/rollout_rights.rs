@@ -188,7 +188,6 @@ fn may_read_below(store: &Store, caller: &Principal, api: Api, key: &str) -> boo
     }
 }
 
-/// Returns whether the caller has `permission` for a single key.
 pub(super) fn may_use_key(
     store: &Store,
     caller: &Principal,
@@ -242,8 +241,9 @@ pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Prin
     }
 
     if let Some(host) = store.hosts().get(&report.name) {
-        // If access control is on, reject an unauthenticated report. It predates the host's
-        // enrolment, because an enrolled host authenticates its reports.
+        // This name belongs to an enrolled host, which authenticates its reports. An
+        // unauthenticated report therefore predates the enrolment, so reject it if access control
+        // is on.
         //
         // Treat `is_proven == None` as authenticated. Such a report was relayed by a member of an
         // older release, which authenticates enrolled hosts but does not record the result.
@@ -271,9 +271,11 @@ pub(super) fn may_read_drains(store: &Store, caller: &Principal) -> bool {
     !store.access().enabled || store.access().allows(caller, Need::ChangeCluster, "")
 }
 
-/// Fails if a host's copy of the keys may be incomplete or stale, because the host lacks permission
-/// to read or watch them. Without this check, that copy would look like a newer version of the
-/// keys, and would wrongly resume a halted rollout.
+/// Fails if missing permissions (`gap`) may have left a host's copy of the keys incomplete or
+/// stale.
+///
+/// A halted rollout resumes when a host reports changed values. A faulty copy would look like such
+/// a change, and would wrongly end the halt.
 pub(super) fn check_gap(store: &Store, api: Api, key: &str, gap: Gap) -> Result<(), Refusal> {
     let keyspace = store.keyspace();
     let below = format!("{}/", key.trim_end_matches('/'));

@@ -152,9 +152,11 @@ fn may_see(store: &Store, caller: &Principal, inputs: &TemplateInputs) -> bool {
     keys.any(|key| may_follow(store, caller, inputs.api, key))
 }
 
-/// Removes the template warnings in `hosts` that could reveal the names of keys that `caller` may
-/// not read. A warning that mentions one of `inputs.keys` is kept only if `caller` may read that
-/// key and everything that the hook watches below it.
+/// Removes the template warnings in `hosts` that could reveal key names to an unauthorized
+/// `caller`.
+///
+/// `inputs.keys` lists the hook's watched keys. A warning that mentions one of them is kept only if
+/// `caller` may read that key, and everything that the hook watches below it.
 fn hide_unreadable_names(
     store: &Store,
     caller: &Principal,

@@ -26,21 +26,23 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Reporting the status at once would wake all waiting hosts after every turn.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
-/// The interval at which a member checks whether to end a hook's long poll, so that the hook
-/// resends its last rollout request. The request may get a different response after the leader is
-/// lost, or after a change of the rollout records, the access rules or the cluster version.
+/// The interval at which a member checks whether its last response to a hook's rollout request may
+/// be out of date. If so, the member ends the hook's long poll, and the hook resends the request.
+///
+/// A response may be out of date if the leader is lost, or if the rollout records, the access rules
+/// or the cluster version have changed.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The target interval between non-urgent rollout requests that hooks resend to one member.
 ///
-/// When the rollout records change, the member ends each hook's long poll, and the hook resends its
-/// request. To spread that load, the poll of a hook whose own record is unchanged lasts at least
-/// `STEP_SPACING` times the number of open polls. The member then gets about three such requests a
-/// second.
+/// A hook resends its request whenever the member ends its long poll, which happens after the
+/// rollout records change. If the hook's own record is unchanged, the member keeps the poll open
+/// for at least `STEP_SPACING` times the number of open polls. That limits the load to about three
+/// such requests a second.
 const STEP_SPACING: Duration = Duration::from_millis(300);
 
-/// The pending long polls of hooks and reboots that watch their status in the turn queue. The list
-/// needs no size limit, because the HTTP listener already limits the number of requests.
+/// The pending long polls with which hooks and reboots wait for their turn. The list needs no size
+/// limit, because the HTTP listener already limits the number of requests.
 #[derive(Default)]
 pub(super) struct TurnWatchers {
     watchers: Mutex<Vec<TurnWatcher>>,
@@ -62,8 +64,8 @@ impl TurnWatchers {
         let mut watchers = self.lock();
 
         // If this request repeats a long poll that has timed out, reuse that poll's `TurnWatcher`.
-        // Adding a watcher notifies `self.added`, which causes all watchers to be re-evaluated.
-        // That is too costly to do for every idle poll.
+        // Adding a watcher makes the member re-evaluate all watchers, which is too costly to do
+        // each time a poll is repeated.
         let lapsed = watchers
             .iter_mut()
             .find(|watcher| watcher.is_continued_by(&host, &watch));
@@ -87,11 +89,11 @@ impl TurnWatchers {
 }
 
 impl TurnWatcher {
-    /// Returns whether this watcher's long poll has timed out, and `watch` is the same poll sent
-    /// again. The caller then reuses this watcher.
+    /// Returns whether `watch` repeats this watcher's long poll after that poll has timed out. The
+    /// caller then reuses this watcher.
     ///
-    /// Reuse cannot miss a queue change between the two polls, because such a change would have
-    /// removed the timed-out watcher.
+    /// No change to the rollout queue can be missed between the two polls, because a change would
+    /// have removed the timed-out watcher.
     fn is_continued_by(&self, host: &str, watch: &TurnWatch) -> bool {
         self.host == host
             && self.watch.group == watch.group
@@ -152,12 +154,14 @@ impl Service {
         }
     }
 
-    /// Waits until this member should end a hook's long poll, which makes the hook resend its last
-    /// rollout request. The response may differ once the leader is lost, the access rules or the
-    /// cluster version change, or the rollout records have changed since `revision`.
+    /// Waits until a hook's last rollout request might get a different response. The caller then
+    /// ends the hook's long poll, which makes the hook resend the request. The wait ends in these
+    /// cases:
     ///
-    /// If the records have changed, but not this hook's own record, the wait may be longer, to
-    /// limit the load from resent requests. See [`STEP_SPACING`].
+    /// - This member has no leader.
+    /// - The access rules or the cluster version have changed.
+    /// - The rollout records have changed since `revision`. If the hook's own record is unchanged,
+    ///   the wait may last longer, to spread out the resent requests (see [`STEP_SPACING`]).
     async fn wait_for_step_inputs_to_change(
         &self,
         host: &str,
@@ -202,8 +206,8 @@ impl Service {
         participant.is_some_and(|known| (known.revision..=state.revision).contains(&revision))
     }
 
-    /// Responds to the long polls of hosts that wait for a turn. Checks them again whenever a poll
-    /// is added or the rollout and drain records change. Never returns.
+    /// Responds to the long polls of hosts that wait for a turn. Reevaluates the open polls
+    /// whenever a new poll arrives, or the rollout and drain records change. Never returns.
     pub(crate) async fn serve_turn_watches(self: Arc<Self>) {
         let mut records = self.handle.watch_records();
         loop {
@@ -212,8 +216,8 @@ impl Service {
             sleep(EVALUATION_PAUSE).await;
 
             tokio::select! {
-                // Poll `added` first. If another branch won, a pending `added` notification would
-                // remain and cause a redundant pass of this loop.
+                // Check the `added` notification first, so that it is always consumed. If it stayed
+                // pending, it would cause a redundant pass of this loop.
                 biased;
                 () = self.turn_watchers.added.notified() => {}
                 Ok(()) = records.changed() => {}
@@ -222,8 +226,8 @@ impl Service {
         }
     }
 
-    /// Responds to each watching host whose queue status has changed. Returns whether any of the
-    /// hosts may be waiting for a turn.
+    /// Responds to each host that watches its status in the queue for turns, if that status has
+    /// changed. Returns whether any of the watching hosts may be waiting for a turn.
     fn update_turn_watchers(&self) -> bool {
         let mut watchers = self.turn_watchers.lock();
         watchers.retain(|watcher| {

@@ -28,8 +28,8 @@ pub(crate) struct WatchRequest {
 pub(crate) enum WatchStart {
     /// A single-event watch found its event in the history.
     Found(Arc<Event>),
-    /// The watch is waiting for events. A single-event watch gets here only if the history had no
-    /// matching event.
+    /// The watch is open and can deliver events. For a single-event watch, this means that the
+    /// history had no matching event.
     Open(Watch),
     /// The caller's permissions changed while the watch was starting.
     Ended,

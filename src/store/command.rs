@@ -136,8 +136,8 @@ pub enum Command {
     },
     /// Add a member, or change its addresses: writes `/_etcd/machines/NAME`.
     PutMember(Member),
-    /// Remove a member. Its key `/_etcd/machines/NAME` is deleted only if the key still belongs to
-    /// `id`.
+    /// Remove a member and its key `/_etcd/machines/NAME`. The key stays if it has since been
+    /// overwritten, for example by another member with the same name.
     RemoveMember {
         /// The id of the member, or an id that was reserved for a host that has not joined.
         id: MemberId,
@@ -160,13 +160,14 @@ pub enum Command {
     SetAlarm(AlarmChange),
 }
 
-/// The conditions that must still hold when a write is applied, for its authorization to be valid.
+/// The assumptions under which a write was authorized. They are checked again when the write is
+/// applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Check {
     /// The hash of the access rules that were in effect when the write was authorized.
     pub rules: u64,
-    /// The kind of node (value or directory) that must not exist at the command's key when the
-    /// write is applied. The write was not authorized for a node of that kind.
+    /// The kind of node (value or directory) that the write was not authorized for. The write fails
+    /// if its key holds that kind of node when the write is applied.
     pub absent: Absent,
 }
 
@@ -399,18 +400,19 @@ pub(crate) struct KeyRenewals {
     pub(crate) renewals: Vec<Renewal>,
 }
 
-/// The command that stores a decision of the rollout coordinator, which runs on the leader. It has
-/// no effect unless all its conditions still hold when it is applied.
+/// The command that stores a decision of the leader's rollout coordinator. The store accepts the
+/// decision only if its conditions, such as `term` and `required_announcements`, still hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FleetDecision {
     /// The term in which the leader made the decision. It must equal the term of the log entry.
     pub(crate) term: u64,
-    /// The keys, without a leading slash, of the service instances that this decision relies on to
-    /// take over traffic. The store rejects the decision unless each key still exists, with a TTL
-    /// in v2 or a lease in v3.
+    /// The keys of the service instances that must take over traffic for this decision to be safe.
+    /// The keys have no leading slash. The store accepts the decision only if each key still
+    /// exists, with a TTL in v2 or a lease in v3.
     pub(crate) required_announcements: Vec<String>,
     pub(crate) update: RecordUpdate,
-    /// The action to record in the audit log, if the log entry has an author.
+    /// The action to record in the audit log. It is recorded only if this decision's Raft log entry
+    /// has an author.
     pub(crate) action: Option<AdminAction>,
     /// The ID of a key change to undo atomically with `update`. If the undo fails, `update` is not
     /// applied either.
@@ -420,7 +422,8 @@ pub(crate) struct FleetDecision {
 /// An administrative action, which is recorded in the audit log if its command succeeds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AdminAction {
-    /// Whether the action is allowed without the root role.
+    /// Whether the action is allowed without the root role, such as an enrolment or a reboot. The
+    /// audit log keeps these actions in a separate queue.
     pub(super) is_routine: bool,
     pub(super) action: String,
     pub(super) subject: String,

@@ -31,7 +31,7 @@ pub struct NodeView {
     pub path: Path,
     /// The key's value; `None` for a directory or a removed node.
     pub value: Option<Value>,
-    /// Whether the node is, or was, a directory.
+    /// Whether the node is a directory. Also true for a directory that the event has removed.
     pub directory: bool,
     /// The time at which the node expires, on the cluster's clock.
     pub deadline: Option<ClusterTime>,

@@ -106,8 +106,9 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the hosts whose records can make other hosts wait in any rollout. A host is listed if
-    /// it is drained, is not yet back in service, has a queued reboot, or runs a service instance.
+    /// Lists the hosts that other hosts may have to wait for, regardless of the rollout. A host is
+    /// listed if it is drained, is not yet back in service, has a queued reboot, or runs a service
+    /// instance.
     pub(crate) fn list_awaited_hosts(&self) -> Vec<&String> {
         match self {
             Self::Legacy(records) => records
@@ -183,9 +184,9 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the watched keys of the hook that halted the rollout, except `group.key`. If an
-    /// earlier, ended halt is still recorded, includes the keys of its hook too. A user needs read
-    /// access to these keys to see the halts' digests.
+    /// Lists the keys, besides `group.key`, that a user must be allowed to read to see the digests
+    /// of the values that halted the rollout. These are the keys that the failed hook watches.
+    /// Covers both the active halt and any ended halt that is still recorded.
     pub(crate) fn list_halt_keys(&self, group: &Group) -> Vec<String> {
         match self {
             Self::Legacy(records) => records

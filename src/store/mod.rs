@@ -272,7 +272,6 @@ impl Store {
         keys.filter(|path| !reserved::is_internal(path)).count() + self.keyspace().count()
     }
 
-    /// Returns whether the store has any client key, lease, user or role, or has access control enabled.
     pub(crate) fn is_used(&self) -> bool {
         let access = self.access();
         self.client_keys() > 0

@@ -1,8 +1,8 @@
 //! Chooses the index and revision at which a store continues after a restore or recovery.
 //!
-//! Both must be higher than any that clients have seen. The stored numbers cannot guarantee this,
-//! because the same backup may have been restored and written to before. The new numbers are
-//! therefore derived from the wall clock.
+//! Both must be higher than any that clients have seen. Adding a fixed amount to the backup's
+//! numbers is not enough, because a second restore of the same backup would reuse the numbers of
+//! the first. The new numbers are therefore derived from the wall clock.
 
 use super::mvcc::Revision;
 use super::{History, Store, WallTime};
@@ -12,7 +12,8 @@ use super::{History, Store, WallTime};
 /// have seen. It equals a month of writes at 400 per second.
 const SKIPPED: u64 = 1_000_000_000;
 
-/// The earliest plausible wall-clock time, in microseconds since 1970. It falls in September 2001.
+/// The earliest wall-clock time from which a recovery derives the store index, in microseconds
+/// since 1970 (September 2001). A clock that shows an earlier time is assumed to be wrong.
 const CLOCK_INDEX_MIN: u64 = 1_000_000_000_000_000;
 
 /// The lowest revision that may lose precision in Lua clients, whose JSON encoder writes only 14
@@ -41,21 +42,22 @@ pub(crate) enum BumpError {
 }
 
 impl Store {
-    /// Advances the index and the revision by a large fixed amount, and clears the event history.
-    /// This simulates a cluster's recovery on a host whose wall clock is unusable.
+    /// Simulates a recovery from backup, for tests. Advances the index and the revision by a large
+    /// fixed amount, as a recovery does if the wall clock is unusable. Also clears the event
+    /// history.
     pub fn skip_indices(&mut self) {
         self.skip_to(WallTime::default());
     }
 
-    /// Advances the index and the revision after a recovery, and clears the event history.
+    /// Advances the index and the revision after a recovery, and clears the event history. Returns
+    /// whether the wall-clock time `now` was plausible.
     ///
-    /// The new index is `now` in microseconds. That exceeds every earlier index, because a cluster
-    /// handles fewer than one write per microsecond. It is also small enough to be exact as a JSON
-    /// number. If the clock is unusable, advances the index by [`SKIPPED`] instead, and returns
-    /// false.
+    /// If so, the new index is `now` in microseconds. That exceeds every earlier index, because a
+    /// cluster handles fewer than one write per microsecond. It is also small enough to be exact as
+    /// a JSON number. With an implausible time, the index advances by [`SKIPPED`] instead.
     ///
-    /// Also treats each host in a rollout as applying a change until it reports again. The host may
-    /// have begun a change that the recovered data does not show.
+    /// A host may have begun a change that the recovered data does not show. Every host in a
+    /// rollout therefore counts as applying a change until the host reports again.
     pub(crate) fn skip_to(&mut self, now: WallTime) -> bool {
         let micros = now.as_nanos() / 1000;
         // Distrust an implausibly early time, because a host without a real-time clock starts near 1970.
@@ -85,12 +87,12 @@ impl Store {
         choose_revision(current, self.read_wall_clock(), now.as_nanos())
     }
 
-    /// Returns the ID after which an empty audit log starts numbering its records. The result is 0
-    /// unless the cluster was restored or recovered.
+    /// Returns the number of IDs to skip before the first audit record. Returns 0 unless the
+    /// cluster was restored or recovered.
     ///
-    /// A backup from below cluster version 5 has no audit log, but the original cluster may have
-    /// written audit records after the backup. To avoid reusing their IDs, this function derives a
-    /// higher ID from `self.index`, which a restore sets to the wall time in microseconds.
+    /// A backup taken below cluster version 5 has no audit log. The original cluster may later have
+    /// been raised to version 5 and issued audit IDs, which must not be reused. The number to skip
+    /// is derived from `self.index`, which a restore sets to the wall time in microseconds.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
         (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
     }
@@ -148,9 +150,9 @@ fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let revision = if by_clock > current {
         by_clock
     } else {
-        // `by_clock` would not increase the revision, so use `current + SKIPPED` instead. Add the
-        // time since the last write, converted to revisions, so that a later recovery of the same
-        // data gets a higher revision than this recovery.
+        // The revision derived from the clock is too low, so add `SKIPPED` to the current revision
+        // instead. Also add the time since the last write, converted to revisions. If the same data
+        // is recovered twice, the second recovery then gets a higher revision.
         skipped.saturating_add(read_clock(now).saturating_sub(read_clock(written)))
     };
     if revision < limit { revision } else { skipped }

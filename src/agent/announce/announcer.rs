@@ -1,4 +1,5 @@
-//! The loop that writes the key while the service is healthy, and removes the key otherwise.
+//! The announcer's main loop, which keeps a service's key in the cluster while the service is
+//! healthy, and removes the key otherwise.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -88,7 +89,8 @@ impl<'a> Goal<'a> {
 pub(super) struct Announcer<'a, 'c, K> {
     parts: AnnouncerParts<'a>,
     connect: Connect<'c>,
-    /// The v2 or v3 handle for the key, or `None` until a member has responded.
+    /// The handle through which the announced key is read and written, using the v2 or v3 API.
+    /// `None` until a member has responded.
     keyspace: Option<K>,
     claim: Claim,
     sharing: SharedRenewal,
@@ -203,9 +205,9 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             let is_removed = removal.await;
             self.removal = None;
 
+            // The watch on the key has ended, and restarting it requires the current store index.
             // Stop delegating the key's renewals to the local daemon, so that the announcer next
-            // reads and renews the key itself. That gives it the current store index, which it
-            // needs to restart the watch that has just ended.
+            // reads the key itself and learns that index.
             self.sharing.end();
             if is_removed {
                 sleep_until(self.next_reaction).await;
@@ -330,9 +332,9 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                 self.claim = Claim::default();
             }
 
-            // Drop the watch for the key's removal, so that a new watch is started below. The key
-            // may have vanished because the cluster was restored from a backup, and a restore
-            // invalidates the old watch's index.
+            // Drop the watch that detects the key's removal, so that a new watch is started below.
+            // The key may have vanished in a restore from backup, which also invalidates the old
+            // watch's index.
             self.removal = None;
             self.check_drain(keyspace).await?;
             // Check again whether a hook has suspended the service's announcement. A hook may have
@@ -362,9 +364,9 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
     /// Fetches the host's drain state before the service is announced. Fails if the host is drained
     /// or the state is unknown.
     ///
-    /// After a failed fetch, reads the service's key to test the connection to the cluster, and
-    /// returns any error from that read. Then retries the fetch once, and falls back to the last
-    /// known drain state.
+    /// If the fetch fails, tests the connection to the cluster by reading the service's key, and
+    /// returns any error from that read. If the connection works, fetches once more. If that fetch
+    /// fails too, uses the last known drain state.
     async fn check_drain(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
         let limit = self.parts.entry.request_timeout();
         let mut checked = self.parts.drain.check(limit).await;
@@ -382,7 +384,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         }
     }
 
-    /// Renews the key, unless another announcer is renewing it. Returns false if the key must be written again.
+    /// Renews the announced key's TTL, unless another announcer shares the key and is renewing it.
+    /// Returns false if the key must be written again.
     async fn keep(&mut self, keyspace: &mut K) -> Result<bool, AnnounceFailure> {
         // Try twice, because the key may change between the read and the renewal.
         for _ in 0..2 {

@@ -3,14 +3,16 @@
 //! During a restart, the old and the new announcer may briefly run at once with the same key. The
 //! key belongs to the announcer that wrote it last, and the other neither renews nor removes it.
 
-/// The minimum jump of the v2 index or v3 revision that a restore from backup is assumed to cause.
-/// A restore derives both from the clock, and each second adds at least this much.
+/// The minimum amount by which a restore from backup is assumed to advance the v2 index or v3
+/// revision. A restore computes the new number from the clock, and the result grows by at least
+/// this much per second.
 ///
-/// After a restore, an announcer may find its key last written at least this far below the store's
-/// index. It then assumes that the key came from the backup, and that nobody renews it.
+/// After a restore, an announcer compares the index of its key's last write with the store's index.
+/// If the gap is at least this large, it assumes that the key came from the backup, and takes the
+/// key over.
 ///
-/// In a busy cluster, that key may in fact belong to another running announcer. The other announcer
-/// then loses the key, but writes it again at once.
+/// In a busy cluster, that guess can be wrong. Another running announcer then loses the key, but
+/// writes it again at once.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The state in which an announcer finds its key when it reads it.
@@ -28,14 +30,15 @@ pub(crate) enum Found {
     Orphaned,
 }
 
-/// The cluster id and store index seen at a read or write of the key. In the v3 keyspace, the indices are revisions.
+/// The cluster id and store index that an announcer saw when it read or wrote its key. In the v3
+/// keyspace, the indices are revisions.
 #[derive(Debug, Default)]
 pub(super) struct StorePosition {
     pub(super) cluster_id: Option<String>,
     pub(super) index: u64,
-    /// The index at which another announcer wrote the key with the same value as this announcer's.
-    /// `None` unless the last read found such a write. `is_revived_since` uses the index to
-    /// recognize a write that was restored from a backup.
+    /// The index of the key's last write, if the latest read showed that another announcer wrote
+    /// the key with this announcer's value. `is_revived_since` uses the index to recognize a write
+    /// that was restored from a backup.
     pub(super) shared_write: Option<u64>,
 }
 
@@ -44,18 +47,18 @@ impl StorePosition {
         earlier.cluster_id.is_some() && earlier.cluster_id != self.cluster_id
     }
 
-    /// Returns whether the key's current version comes from a backup that was restored since the
-    /// observation `earlier`. Such a version looks like another announcer's write, but nobody
+    /// Returns whether the key's current version comes from a backup that was restored after
+    /// `earlier` was recorded. Such a version looks like another announcer's write, but nobody
     /// renews it.
     ///
-    /// Returns false if `earlier` already saw this version, or if it was written after the restore.
-    /// In both cases, the announcer that wrote it may still be running.
+    /// Returns false if the key already had this version at `earlier`, or if the version was
+    /// written after the restore. In both cases, its writer may still be running.
     pub(super) fn is_revived_since(&self, earlier: &Self) -> bool {
         // A restore makes the store index jump ahead. So if the index of the key's last write is
         // far below the current index, assume that the write came from the backup.
         //
-        // Do not use `earlier.index` as the threshold, because it may come from an empty cluster
-        // that ran before the restore.
+        // Comparing the write's index with `earlier.index` would be unreliable, because `earlier`
+        // may come from an empty cluster that ran before the restore.
         let within_jump = self.index.saturating_sub(RESTORE_JUMP_MIN);
         self.is_restored_since(earlier)
             && self.shared_write != earlier.shared_write
@@ -81,8 +84,8 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
-    /// Returns whether this announcer has written the key. Until then, it must write the key
-    /// instead of renewing it, to take over from any previous announcer.
+    /// Returns whether this announcer has written the key. An announcer must write the key once
+    /// before it may renew the key, to take over from any previous announcer.
     pub(crate) fn is_made(&self) -> bool {
         self.is_made
     }
@@ -101,8 +104,9 @@ impl Claim {
             Found::Shared(ttl) => {
                 self.shared_ttl = self.shared_ttl.max(ttl);
 
-                // Take over the key once half of its TTL has passed. A running owner would have
-                // renewed the key after a third of the TTL.
+                // Another announcer has written the key. Take the key over once its remaining TTL
+                // has fallen to half of the highest TTL seen. A running announcer would have
+                // renewed it after a third of the TTL.
                 let is_abandoned = ttl <= self.shared_ttl / 2;
                 if is_abandoned {
                     Some(Action::Write)
@@ -123,8 +127,8 @@ impl Claim {
         }
     }
 
-    /// Returns a message that explains why this announcer has left the key in place while
-    /// withdrawing its service. Returns `None` unless someone else has written the key.
+    /// Returns a message for the case that this announcer withdraws its service, but leaves the key
+    /// in place because someone else has written it. Returns `None` in all other cases.
     pub(crate) fn describe_left(&mut self, key: &str, found: Found) -> Option<String> {
         let highest = std::mem::take(&mut self.shared_ttl);
         match found {

@@ -7,7 +7,6 @@ use std::time::Duration;
 /// The time between the checks of a service that has not been healthy yet.
 const STARTING_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The details of a failed health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reason {
     /// A description of how the check ended, such as its exit status.

@@ -66,9 +66,9 @@ pub(super) trait Keyspace<'a>: Sized {
     /// key's lease is gone.
     async fn renew(&mut self) -> Result<bool, AnnounceFailure>;
 
-    /// Returns the key's index or revision after this announcer's last write or renewal. Batched
-    /// renewals through the local daemon are conditional on this value. Returns `None` if the key
-    /// cannot be renewed in a batch.
+    /// Returns the key's index or revision after this announcer's last write or renewal. The local
+    /// daemon can renew the key on the announcer's behalf, but only while the key still has this
+    /// index. Returns `None` if the announcer must renew the key itself.
     fn own_index(&self) -> Option<u64>;
 
     /// Removes the key if it is unchanged since the last read. Returns false if it has changed.

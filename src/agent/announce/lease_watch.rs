@@ -49,8 +49,8 @@ impl<'a> LeaseWatch<'a> {
         self.find_lease(is_announced).map(|lease| lease.hook)
     }
 
-    /// Returns whether any hook on this host is in its rollout turn, as shown by the hook's lease
-    /// file.
+    /// Returns whether any hook on this host is in its rollout turn. Detects this by the lease file
+    /// that a hook writes to keep services unannounced during a change.
     pub(super) fn has_turn(&self) -> bool {
         self.directory
             .as_deref()

@@ -71,7 +71,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// traffic, because systemd stops the service only after its announcer has exited.
 const TURN_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A service to announce: the key to write, and the health check that must pass.
 pub(crate) struct Service<'a> {
     pub(crate) entry: Entry<'a>,
     pub(crate) check: Option<Check<'a>>,

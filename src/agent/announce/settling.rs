@@ -36,7 +36,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// The direction of a key change: the service was announced or withdrawn.
+/// The kind of change to a service's key: the announcer either wrote the key (`Return`) or removed
+/// it.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transition {
     Return,
@@ -59,11 +60,11 @@ pub(super) struct Settling<'a> {
     entry: Entry<'a>,
     status: &'a AnnouncerStatus<'a>,
     change: watch::Sender<Option<UnsettledChange>>,
-    /// The start of [`FOLLOWER_STOP_TIMEOUT`], which limits how long a stopping announcer waits for
-    /// load balancers.
+    /// The time from which [`FOLLOWER_STOP_TIMEOUT`] counts. That timeout limits how long a
+    /// stopping announcer waits for load balancers.
     ///
-    /// It is reset when the announced key changes. It is also reset whenever the cluster cannot
-    /// report the load balancers' progress, so that an outage does not use up the timeout.
+    /// The timeout restarts when the announced key changes. It also restarts whenever the cluster
+    /// cannot report the load balancers' progress, so that an outage does not use it up.
     follower_wait_started: Cell<Instant>,
     /// Whether the announcer has stopped waiting for load balancers' hooks to apply the key change.
     /// Only the `stop-delay` is then left to wait for.
@@ -90,8 +91,8 @@ impl<'a> Settling<'a> {
         }
     }
 
-    /// Starts waiting until the hooks that read the key have applied the change at `index`.
-    /// Replaces any earlier wait.
+    /// Starts waiting for load balancers' hooks to apply the write or removal of the announced key
+    /// at `index`. Replaces any earlier wait.
     pub(super) fn begin(&self, transition: Transition, index: u64) {
         let made_at = Instant::now();
         self.follower_wait_started.set(made_at);
@@ -198,7 +199,8 @@ impl<'a> Settling<'a> {
         }
     }
 
-    /// Fetches the progress of the hooks that read the key. Retries until a member responds.
+    /// Asks a member whether the hooks that watch the announced key have applied its change at
+    /// `index`. Retries until a member responds.
     ///
     /// Returns `None` if the request is unsupported or denied. The announcer then waits only for
     /// its configured stop delay.
@@ -239,11 +241,11 @@ impl<'a> Settling<'a> {
     }
 }
 
-/// Picks the hook to name in the announcer's "waiting for ..." status. The candidates are the hooks
-/// that have yet to apply the change of the announced key.
+/// Picks the hook to name in the announcer's "waiting for ..." status, from the hooks that have yet
+/// to apply the change of the announced key.
 ///
-/// Picks a failing hook only if there is nothing else to wait for. A drain, reboot or rollout that
-/// ignores failing hooks can therefore proceed as soon as the status names a failing hook.
+/// Picks a failing hook only if there is nothing else to wait for. Drains, reboots and rollouts
+/// rely on this: if the status names a failing hook, they know that all working hooks are done.
 pub(crate) fn select_awaited(
     progress: &FollowerProgress,
     has_delay_passed: bool,

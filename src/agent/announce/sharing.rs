@@ -48,13 +48,14 @@ impl SharedRenewal {
         self.index = None;
     }
 
-    /// Returns the time for the next renewal, if the daemon has scheduled it since the last call.
+    /// Takes the time of the next renewal, as scheduled in the local daemon's last response.
+    /// Returns `None` if no new time has arrived since the last call.
     pub(super) fn take_due(&mut self) -> Option<Instant> {
         self.due.take()
     }
 
-    /// Renews the key in the local daemon's batch. Returns `None` if the announcer must renew the
-    /// key directly.
+    /// Renews the key's TTL through the local daemon, which batches the renewals of all announcers
+    /// on the host. Returns `None` if the announcer must renew the key itself.
     pub(super) async fn renew(
         &mut self,
         client: &Client,

@@ -1,9 +1,11 @@
-//! Lease files, with which a hook tells its host's announcers not to announce their services during
-//! a rollout turn. They are unrelated to v3 leases.
+//! Lease files, with which a hook suspends the announcements of its host's services during a
+//! rollout turn. They are unrelated to v3 leases.
 //!
-//! A file needs neither the cluster nor the daemon, and also reaches announcers that start later.
-//! The files are not locked. Instead, the hook keeps renewing its lease, and announcers ignore a
-//! lease that has expired.
+//! Files are used because they work while the cluster or the daemon is down, and also reach
+//! announcers that start later.
+//!
+//! The files are not locked. The hook shows that it is alive by renewing its lease, and announcers
+//! ignore an expired lease.
 
 use std::fs::{self, DirBuilder, OpenOptions, Permissions};
 use std::io::{self, BufReader, ErrorKind};
@@ -22,18 +24,18 @@ use crate::client::{Client, LocalDaemon};
 use crate::fleet::report::{Item, digest, to_json};
 use crate::host::{atomic_file, stderr};
 
-/// The directory for lease files, with which hooks tell announcers to withdraw services. Used if
-/// the daemon runs as the packaged systemd service.
+/// The directory for lease files if the daemon runs as the packaged systemd service. Hooks write
+/// these files to tell announcers to withdraw services.
 ///
-/// In that setup, the files cannot go beside the daemon's socket, because the socket's directory
-/// belongs to the `etcd` user and is removed when the daemon stops.
+/// In other setups, the files go beside the daemon's socket. The package's socket directory is
+/// unsuitable, because it belongs to the `etcd` user and is removed when the daemon stops.
 const PACKAGED_DIRECTORY: &str = "/run/etcd-withhold";
 
 const EXTENSION: &str = "lease";
 const FORMAT: u32 = 1;
 
-/// The time after which a lease file expires unless its hook renews it. It exceeds the hook units'
-/// `RestartSec`, so that services stay withdrawn while the hook restarts.
+/// The time after which a lease file expires unless its hook renews it. It exceeds `RestartSec` of
+/// the systemd units that run hooks, so that services stay withdrawn while the hook restarts.
 const LEASE_TTL: Duration = Duration::from_secs(15);
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
@@ -122,9 +124,8 @@ impl Withholding {
         Ok(())
     }
 
-    /// Leaves the lease file, which keeps the services withdrawn, in place but stops renewing it.
-    /// If the hook restarts before the lease expires, it can take the lease over without the
-    /// services being announced in between.
+    /// Stops renewing the lease file, but leaves it in place, so that the services stay withdrawn
+    /// until the lease expires. If the hook restarts before then, it can take the lease over.
     pub(crate) fn abandon(self) {
         *lock(&self.file) = None;
     }
@@ -138,8 +139,8 @@ impl Drop for Withholding {
     }
 }
 
-/// Lets the services of `hook` be announced again. A hook suspends announcements by writing a lease
-/// file, and this removes any such file that an earlier process of the hook left behind.
+/// Removes any lease file that an earlier process of `hook` left behind. That file suspends the
+/// announcements of the hook's services, so removing it lets them resume.
 pub(crate) fn release(client: &Client, hook: &str) {
     if let Some(directory) = find_directory(client) {
         remove_lease(&directory, hook);
@@ -152,8 +153,8 @@ pub(crate) fn is_supported_by(service: &Item) -> bool {
     service.announcer.is_some()
 }
 
-/// Returns the directory of the lease files. Its path is derived from the local daemon's socket
-/// path.
+/// Returns the directory of the lease files, with which hooks tell announcers to withdraw their
+/// services. The path is derived from the local daemon's socket path.
 pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
     // Do not require the socket to exist, because the daemon may be restarting.
     let socket = client
@@ -242,7 +243,8 @@ impl LeaseFile {
     }
 }
 
-/// Periodically renews a lease file, until its hook releases or abandons the lease.
+/// Periodically renews the lease file with which a hook keeps its services unannounced. Returns
+/// once the hook releases or abandons the lease.
 async fn renew(file: Arc<Mutex<Option<LeaseFile>>>) {
     loop {
         sleep(RENEWAL_INTERVAL).await;

@@ -50,7 +50,8 @@ pub(crate) enum CheckoutError {
 }
 
 impl CheckoutHook {
-    /// Loads a hook from a YAML file, without checking the file's owner.
+    /// Loads a hook from a YAML file. Unlike a hook that runs on a host, the file may belong to any
+    /// user.
     pub(crate) fn from_file(path: &Path) -> Result<Self, CheckoutError> {
         let origin = path.display().to_string();
         let bytes = if path.is_file() {

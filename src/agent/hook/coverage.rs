@@ -16,8 +16,8 @@ pub(crate) enum Coverage {
     /// The descendants of the watched v3 key are readable, but the key itself is not. This is
     /// normal for a user whose permission is for the prefix `key/`.
     Prefix,
-    /// The watched v3 key and its descendants are readable, but the permissions do not allow one
-    /// range request for both. Only the descendants are listed.
+    /// The watched v3 key and its descendants are each readable, but a single range that spans both
+    /// is not. The hook therefore reads only the descendants.
     Below,
     /// Only the watched v3 key is readable, without its descendants.
     Own,
@@ -42,8 +42,8 @@ impl Coverage {
         }
     }
 
-    /// Returns a warning that names the keys that are left out for lack of read permission. Returns
-    /// `None` for the normal cases, `Whole` and `Prefix`.
+    /// Returns a warning that says which watched keys are hidden from the hook for lack of read
+    /// permission. Returns `None` for the normal cases, `Whole` and `Prefix`.
     pub(super) fn describe(self, subject: &Subject) -> Option<String> {
         let key = &subject.key;
         let left_out = match self {

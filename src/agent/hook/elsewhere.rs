@@ -14,9 +14,9 @@ use crate::client::{Client, Error, Get};
 /// The timeout for checking whether one path has any keys.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns a warning if the watched key in `subject` seems to be a mistake. That is so if no keys
-/// exist there, but some exist in the other keyspace (v2 or v3), or with the leading slash added or
-/// removed.
+/// Returns a warning if no keys exist at `subject`, but some exist at a similar path, which
+/// suggests a configuration mistake. A similar path is in the other keyspace (v2 or v3), or differs
+/// by a leading slash.
 ///
 /// # Errors
 ///

@@ -11,7 +11,8 @@ use super::notify::Notify;
 use super::status::{self, Hold};
 use crate::host::atomic_file;
 
-/// The extension of the file in which `etcdctl hook accept` records the accepted cluster's ID.
+/// The extension of the file that `etcdctl hook accept` writes, to resume a hook that paused
+/// because its cluster was replaced. The file holds the new cluster's ID.
 pub(super) const ACCEPT: &str = "accept";
 
 #[derive(Debug, thiserror::Error)]
@@ -30,10 +31,11 @@ impl Hold {
     }
 }
 
-/// Stores `hold` in the hook's status, and logs any change. `hold` is set while the hook is paused
-/// because the cluster was replaced, and the new cluster lacks the hook's keys.
+/// Records in the hook's status whether the hook is paused, and logs any change.
 ///
-/// `state` is the path of the hook's state file.
+/// A hook pauses if its cluster is replaced by one that lacks the hook's keys. `hold` describes the
+/// missing keys, and is `None` if the hook is not paused. `state` is the path of the hook's state
+/// file.
 pub(super) fn report(
     hold: Option<&Hold>,
     name: &str,
@@ -42,7 +44,8 @@ pub(super) fn report(
     print: PrintLine,
 ) {
     let before = notify.update(name, |status| {
-        // Clear the reported index, because it belongs to the previous cluster.
+        // If `hold` is set, the cluster was replaced. Clear the hook's store index, because it
+        // refers to the old cluster.
         if hold.is_some() {
             status.index = None;
         }
@@ -50,9 +53,9 @@ pub(super) fn report(
     });
 
     let Some(hold) = hold else {
-        // `etcdctl hook accept` resumes a paused hook by writing a marker file that approves the
-        // new cluster. The hook is not paused, so remove any marker. Ignore errors: a marker names
-        // one cluster, so a leftover marker cannot approve another.
+        // The hook is not paused, so remove any marker file that `etcdctl hook accept` wrote to
+        // resume it. Ignore errors, because a leftover marker approves only the cluster that it
+        // names.
         let _ = fs::remove_file(state.with_extension(ACCEPT));
         if before.is_some() {
             print(Some(name), "no longer held; following the cluster");
@@ -73,11 +76,11 @@ pub(super) fn report(
     }
 }
 
-/// Allows hooks to apply the keys of a new cluster. A hook goes on hold when its cluster is
-/// replaced, and resumes once it finds the marker file that this function writes to the state
-/// `directory`.
+/// Resumes hooks that have paused because their cluster was replaced by one that lacks their keys.
+/// Writes a marker file to the state `directory`, which tells a hook to apply the new cluster's
+/// keys.
 ///
-/// An empty `names` selects all hooks that are on hold. Returns the names of the selected hooks.
+/// An empty `names` selects all paused hooks. Returns the names of the selected hooks.
 pub(crate) fn accept_cluster(
     directory: &Path,
     names: &[String],

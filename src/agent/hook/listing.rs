@@ -109,7 +109,8 @@ pub(crate) async fn list_changes(
 }
 
 async fn read_once(client: &Client, subject: &Subject) -> Result<(u64, Option<Node>), Error> {
-    // Use a quorum read only with oxetcd, because etcd 0.4 would return the key's index instead of the store's.
+    // Use a quorum read only with oxetcd. The caller needs the store's index, but etcd 0.4 responds
+    // to a quorum read with the key's index.
     let quorum = client.send(&Request::page("/version")).await?.is_oxetcd;
     let get = Get {
         recursive: subject.recursive,

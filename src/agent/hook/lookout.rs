@@ -93,7 +93,7 @@ impl Lookout {
         self.set_unreadable(coverage.describe(&self.reporter.subjects[0]));
     }
 
-    /// Sets the warning that the hook's user may not read some watched keys. `None` clears the
+    /// Sets the warning that the hook lacks permission to read some watched keys. `None` clears the
     /// warning.
     pub(super) fn set_unreadable(&self, text: Option<String>) {
         self.reporter.warn(|status| &mut status.unreadable, text);

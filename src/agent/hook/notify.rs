@@ -188,7 +188,8 @@ impl Notify {
         let mut items = status::to_items(&hooks);
         let to_path = |name: &str| directory.join(format!("{name}{EXTENSION}"));
 
-        // Leave another process's status file alone, unless this process holds the hook's lock.
+        // If another running process wrote a hook's status file, overwrite the file only if this
+        // process holds the hook's lock.
         let is_foreign = |name: &str| {
             !hooks.get(name).is_some_and(|hook| hook.has_lock)
                 && status::read(&to_path(name)).is_some_and(|status| status.is_foreign())

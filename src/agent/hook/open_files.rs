@@ -9,9 +9,8 @@ use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 /// The number of file descriptors that must stay free while a command is spawned, for the spawn
 /// itself and for concurrent file writes.
 ///
-/// This process runs with a raised open-file limit, and lowers it during a spawn so that the
-/// command inherits the original limit. It does not lower the limit if fewer descriptors would stay
-/// free.
+/// During a spawn, this process lowers its open-file limit to the original value, which the command
+/// inherits. It does so only if at least `SPARE` descriptors stay free under the lower limit.
 const SPARE: rlim_t = 256;
 
 /// The soft limit on open files that this process started with. Set only if the limit was raised.
@@ -27,12 +26,12 @@ pub(crate) fn raise_open_files() {
     }
 }
 
-/// Calls `spawn` so that the child inherits the open-file limit that this process started with.
-/// This process has since raised its limit, and a high limit harms programs that use `select` or
-/// close every possible descriptor.
+/// Calls `spawn` with the open-file limit temporarily lowered to its value at startup, so that the
+/// child inherits that value. This process runs with a raised limit, which harms programs that use
+/// `select` or close every possible descriptor.
 ///
-/// Lowers this process's own limit during the call, unless too few descriptors would stay free.
-/// Calls cannot race, because all commands are spawned on one thread.
+/// Keeps the raised limit if lowering it would leave this process too few free descriptors. Calls
+/// cannot race, because all commands are spawned on one thread.
 ///
 /// Setting the limit only in the child would need either `pre_exec`, which is unsafe, or a wrapper
 /// program, which would hide spawn errors.

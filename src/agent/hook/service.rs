@@ -159,8 +159,8 @@ async fn report_removed(set: &HookSet, client: &Arc<Client>) {
     }
 }
 
-/// A hook that this process has started. The value is kept even after a failure has stopped the
-/// hook.
+/// A hook that this process has started. If a failure stops the hook, this record remains, with
+/// `has_ended` set.
 struct RunningHook {
     hook: Hook,
     stage: watch::Sender<Stage>,

@@ -16,7 +16,6 @@ const GRACE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
-    /// No signal was received.
     Running,
     /// The hook was removed or replaced. It finishes its current change, including any rollback, but starts no new change.
     Retiring,

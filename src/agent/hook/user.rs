@@ -28,7 +28,6 @@ pub(crate) enum UserError {
     Lookup(String, Errno),
     NotFound(String),
     GroupNotFound(String),
-    /// Running a command as the named user requires root, and this process is not root.
     NotRoot(String),
 }
 

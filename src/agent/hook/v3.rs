@@ -184,11 +184,14 @@ pub(super) fn to_index(revision: i64) -> u64 {
     revision.try_into().unwrap_or(0)
 }
 
-/// Returns the widest range that the user may read: the watched key with its descendants, only the
-/// descendants, or only the key.
+/// Returns the first of these ranges that the user may read:
 ///
-/// For the key `/a`, permission for the prefix `/a/` is not enough for the widest range. That range
-/// also contains `/a` itself, and siblings such as `/a-b` that sort between `/a` and `/a/`.
+/// 1. The watched key with its descendants.
+/// 2. Only the descendants.
+/// 3. Only the watched key.
+///
+/// For the key `/a`, range 1 needs more than permission for the prefix `/a/`. It also contains `/a`
+/// itself, and siblings such as `/a-b` that sort between `/a` and `/a/`.
 async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest, Coverage), Error> {
     let [exact, below] = to_ranges(subject);
     if !subject.recursive {
@@ -251,8 +254,8 @@ async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> 
 /// permissions.
 ///
 /// If `known` is `Whole` or `Prefix`, the user already has all the permissions that a hook normally
-/// needs. In that case, they are checked only once. If they are unchanged, the future never
-/// completes.
+/// needs. Polling then stops at the first check that finds no change, and the future stays pending
+/// forever.
 async fn wait_for_permission_change(
     client: Arc<Client>,
     subject: Subject,
@@ -303,9 +306,9 @@ impl RunningWatch {
             error = &mut self.outdated => return Err(error),
         };
 
-        // A watch never picks up keys that became readable after it started, even when it resumes.
-        // If this watch could miss keys that way (`may_widen`), start polling for a change of
-        // permissions once it is established. Such a change ends the watch through `self.outdated`.
+        // A watch covers only the keys that were readable when it was created, even after it
+        // reconnects. If a new permission could make more keys readable (`may_widen`), poll for a
+        // permission change. When one occurs, `self.outdated` completes and ends this watch.
         let is_resumed_prefix = self.coverage == Coverage::Prefix && self.is_continuous();
         let may_widen = self.coverage.is_partial() || is_resumed_prefix;
         if may_widen && matches!(event, WatchEvent::Established { .. }) {

@@ -28,7 +28,8 @@ pub(super) enum Update {
     Changes(Changes),
     /// All changes up to this index have been delivered.
     Progress(u64),
-    /// The watch was interrupted for this reason, and is trying to reconnect to any member.
+    /// The watch was interrupted, and is trying to reconnect to any member. Holds the reason for
+    /// the interruption.
     Lost(String),
 }
 

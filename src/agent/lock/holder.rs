@@ -20,7 +20,8 @@ use super::{CODE_SIGNALLED, LockError, Signals, clock};
 use crate::agent::drain::DrainWatch;
 use crate::host::stderr;
 
-/// The polling interval for events that raise no signal: the exit of a grandchild, and `fg` in the shell.
+/// The polling interval for two events that send this process no signal: a child of the locked
+/// command exits, or the shell's `fg` brings this process to the foreground.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The time that the command's remaining child processes get to clean up, after SIGINT or SIGQUIT
@@ -31,9 +32,9 @@ const INTERRUPT_GRACE: Duration = Duration::from_secs(2);
 /// held during this time.
 pub(crate) const DRAIN_GRACE: Duration = Duration::from_secs(30);
 
-/// A watchdog script that kills the command's process group (`$1`) if `etcdctl` dies, which it
-/// detects as EOF on stdin. On a normal exit, `etcdctl` first sends a line, and the script exits
-/// without killing anything.
+/// A watchdog script that kills the command's process group (`$1`) if `etcdctl` dies. The script
+/// detects that as EOF on its stdin. On a normal exit, `etcdctl` first sends a line, and the script
+/// exits without killing anything.
 const GUARD: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2; read -r line || kill -s KILL -- "-$1""#;
 
 /// The command that runs while the lock is held, with all processes in its process group.
@@ -41,7 +42,8 @@ pub(super) struct Holder {
     group: Pid,
     terminal: Option<Terminal>,
     guard: Option<Child>,
-    /// The exit code of the command itself, once it has ended.
+    /// The command's exit code, once it has ended. Other processes in its group may still be
+    /// running.
     code: Option<i32>,
     /// Whether the process group was stopped for using the terminal, and is waiting to become the foreground group.
     wants_terminal: bool,

@@ -40,9 +40,9 @@ pub(crate) use tie::{Contender, Turn};
 /// The offset that is added to a fatal signal's number to form the exit code, as in a shell.
 pub(crate) const CODE_SIGNALLED: i32 = 128;
 
-/// The maximum time for which a signal delays this process's exit while the request that creates
-/// its lock queue key is in flight. The process waits so that it can remove the new key, which
-/// would block the lock until its TTL expires.
+/// The maximum time to wait, after a signal, for an in-flight request that creates this process's
+/// key in the lock queue. The process then removes the key before it exits. A leftover key would
+/// block the lock until its TTL expires.
 const CREATE_GRACE: Duration = Duration::from_secs(2);
 
 /// The time allowed, once the lock is granted, for finding out whether this host is drained. A

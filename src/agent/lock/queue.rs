@@ -24,8 +24,8 @@ const WATCH_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// outlast a leader election.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The timeout of one attempt to create this process's key in the lock queue. It exceeds the time
-/// after which a member without a leader fails the request.
+/// The timeout of one attempt to create this process's key in the lock queue. It is long enough to
+/// receive the error from a member that times out waiting for a leader.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The timeout for releasing the lock. After a timeout, the lock may stay held until its TTL
@@ -56,7 +56,7 @@ pub(super) struct QueueNode<'c> {
 }
 
 impl<'c> QueueNode<'c> {
-    /// Creates a node at the end of the queue.
+    /// Joins the lock's queue, by creating an in-order key in `directory`.
     ///
     /// # Errors
     ///
@@ -137,10 +137,10 @@ impl<'c> QueueNode<'c> {
 
         loop {
             if now() >= self.renew_at {
-                // `renew` gives up shortly before `deadline`, the earliest time at which this
-                // process's queue key may expire. If a leader election delayed the key's creation,
-                // that time may almost have come. Extend the deadline, so that `renew` does not
-                // give up at once.
+                // Extend `deadline`, the earliest time at which this process's queue key may
+                // expire, because `renew` gives up shortly before it. If a leader election delayed
+                // the key's creation, the original deadline may be so close that `renew` would give
+                // up at once.
                 self.deadline = self.deadline.max(now() + self.ttl / 2);
                 self.renew().await?;
             }
@@ -165,9 +165,9 @@ impl<'c> QueueNode<'c> {
                 if now() < self.deadline - self.ttl / 2 {
                     return Ok(());
                 }
-                // At least half of the TTL has passed despite the renewal, so this process was
-                // probably suspended. Read the lock queue again, because this process's key may
-                // have expired meanwhile.
+                // The key was just renewed, yet at most half of its TTL is left, so this process
+                // was probably suspended. Read the lock queue again, because the key may have
+                // expired meanwhile.
                 continue;
             };
 
@@ -356,7 +356,8 @@ fn is_refusal(error: &Error) -> bool {
     error.fault() == Fault::Refused
 }
 
-/// Returns the node directly ahead of the node created at `index`, or `None` if no node is ahead.
+/// Returns the entry of a lock's queue that directly precedes the entry created at `index`, or
+/// `None` if there is no earlier entry.
 fn find_before(nodes: &[Node], index: u64) -> Option<&Node> {
     queued(nodes)
         .filter(|node| node.created_index < index)

@@ -18,22 +18,24 @@ use crate::host::stderr;
 use crate::proto::{KeyValue, RangeRequest, SortOrder, SortTarget};
 use crate::util::backoff::Backoff;
 
-/// The backoff with which the first process in a v2 lock's queue polls the v3 lock of the same
-/// name, and vice versa. The two locks exclude each other. Polling happens only while both are in
-/// use.
+/// The backoff for polling the lock of the same name in the other keyspace (v2 or v3). The two
+/// locks exclude each other, so the first process in one lock's queue polls while the other lock is
+/// in use.
 const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// The timeout for reading a lock's v2 and v3 queues. It is longer than a member's own timeout for
 /// a request during a leader election.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The number of consecutive failures to read the same lock in the other keyspace (v2 or v3), after
-/// which the error is shown to the user. A v3 lock that cannot connect may then also assume that
-/// there is no v2 API.
+/// The number of consecutive failed attempts to check a lock in the other keyspace (v2 or v3),
+/// after which the error is shown to the user.
+///
+/// If a process wants a v3 lock and still cannot connect to the v2 API by then, it may assume that
+/// the server has only the v3 API.
 const FAILURES_MAX: u32 = 5;
 
-/// An error in checking whether the same lock is held or awaited in the other keyspace (v3 for a v2
-/// lock, and vice versa).
+/// A failure to read the lock's queue in the other keyspace (v3 for a v2 lock, and vice versa).
+/// That read shows whether another process holds or wants the same lock there.
 #[derive(Debug, thiserror::Error)]
 enum Unread {
     /// A transient failure, such as a timeout. A retry may succeed.
@@ -42,8 +44,8 @@ enum Unread {
     /// No endpoint responded over HTTP/1. Either the cluster is down, or the endpoints serve only gRPC.
     #[error("{0}")]
     Disconnected(String),
-    /// This client cannot access the other keyspace (v2 or v3), so it cannot rule out that someone
-    /// holds the lock there.
+    /// This client cannot access the other keyspace (v2 or v3), where another process may hold the
+    /// same lock.
     #[error("{0}")]
     Hidden(String),
     /// This client may not read the lock's exact name in the other keyspace. It can read other
@@ -94,9 +96,9 @@ impl Rivals {
     /// linearizable read. Returns the next step for `contender`. Sleeps before returning
     /// [`Turn::Wait`].
     ///
-    /// For a v3 lock, the caller must check between calls that the v3 API still responds. Without
-    /// that check, this method could mistake an outage for an endpoint that has no v2 API, and let
-    /// the job run. Both appear as repeated connection failures.
+    /// For a v3 lock, repeated connection failures can be taken to mean that the endpoint has no v2
+    /// API, which lets the job run. An outage looks the same, so the caller must check between
+    /// calls that the v3 API still responds.
     pub(crate) async fn check(&mut self, contender: &Contender) -> Turn {
         let read = self.read_anywhere().await;
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
@@ -155,8 +157,9 @@ impl Rivals {
         }
     }
 
-    /// Reads the first contenders for this lock in the other keyspace: v3 if this process uses v2,
-    /// and vice versa. Locks of the same name exclude each other across the two keyspaces.
+    /// Finds the processes that are first in line for this lock in the other keyspace: v3 if this
+    /// process uses v2, and vice versa. Locks of the same name exclude each other across the two
+    /// keyspaces.
     ///
     /// Falls back to the local daemon's socket if the configured endpoints give no access to the
     /// other keyspace. For example, after a migration from etcd, only the local socket serves v2.
@@ -209,8 +212,8 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
         Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
             return Ok(Vec::new());
         }
-        // If the server is etcd 3 without the v2 API, nobody can hold a v2 lock. Recognize etcd by
-        // the missing store index. If oxetcd refuses the v2 API, fail in the next arm instead,
+        // The server is etcd 3 without the v2 API, so nobody can hold a v2 lock. oxetcd can refuse
+        // the v2 API too, but its response has a store index. That case fails in the next arm,
         // because a v2 lock may still be held through another endpoint.
         Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
             return Ok(Vec::new());
@@ -283,8 +286,8 @@ async fn read_v3(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
     }
 }
 
-/// Returns `Ok` if `error` means that the cluster has no v3 keyspace, so that no v3 client can hold
-/// the lock.
+/// Returns `Ok` if `error` shows that the cluster lacks a v3 keyspace. In that case, only a v2
+/// client can hold the lock.
 async fn accept_absence(client: &Client, error: v3::Error) -> Result<(), Unread> {
     let has_keyspace = match error.fault() {
         Fault::Unavailable => return Err(Unread::Unavailable(error.to_string())),
@@ -331,9 +334,11 @@ fn is_contender(found: &KeyValue, prefix: &str) -> bool {
         && !is_inherited("ETCD_LOCK_KEY", &found.key)
 }
 
-/// Returns whether this process was started by the lock's holder, so that waiting for the lock
-/// would deadlock. A holder passes its key or index to its command in the environment variable
-/// `variable`, so this compares that variable with `holder`.
+/// Returns whether the lock's holder started this process, in which case waiting for the lock would
+/// deadlock.
+///
+/// `holder` is the holder's key or index. A holder passes that value to its command in the
+/// environment variable named by `variable`.
 fn is_inherited(variable: &str, holder: &[u8]) -> bool {
     env::var_os(variable).is_some_and(|value| value.as_encoded_bytes() == holder)
 }

@@ -8,7 +8,8 @@ use std::os::unix::fs::FileTypeExt;
 use nix::sys::signal::{SigSet, Signal, killpg};
 use nix::unistd::{Pid, getpgrp, tcgetpgrp, tcsetpgrp};
 
-/// The controlling terminal. Dropping it makes this process's group the foreground group again.
+/// A handle to the controlling terminal. Dropping it takes the foreground back from the command
+/// that runs under the lock.
 pub(super) struct Terminal {
     device: File,
     command: Pid,

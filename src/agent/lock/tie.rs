@@ -13,9 +13,9 @@
 
 use crate::agent::hook::Api;
 
-/// The marker that precedes a list of IDs in a lock key's value, as in `after=12,34`. The key's
-/// owner promises to let the processes with those IDs go first. They want the same lock in the
-/// other keyspace (v2 or v3).
+/// The marker with which a process yields a lock to processes that wait for the same lock in the
+/// other keyspace (v2 or v3). The process writes the marker and their IDs into its own key's value,
+/// as in `after=12,34`.
 const NOTE: &str = "after=";
 
 /// The process at the head of a lock's queue in one keyspace. A v2 lock and a v3 lock of the same
@@ -24,8 +24,8 @@ const NOTE: &str = "after=";
 pub(crate) struct Contender {
     /// The index or revision at which the contender's key was created.
     id: u64,
-    /// The IDs of the contenders that may take the lock before this one. They wait for the same
-    /// lock in the other keyspace (v2 or v3).
+    /// The IDs of the processes that this contender has promised to let go first. They want the
+    /// same lock in the other keyspace (v2 or v3).
     after: Vec<u64>,
 }
 

@@ -25,11 +25,11 @@ use crate::fleet::rollout::advice::{format_command, format_override, format_rele
 use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, QueueStatus, Verdict};
 
 /// The initial time that a drained host waits for a failing hook, such as a load balancer's, to
-/// apply the withdrawal of the host's services. After that, the host ends its drain and tries the
+/// drop the host's services before a reboot. After this time, the host ends its drain and tries the
 /// reboot again.
 ///
-/// The wait doubles with each attempt, up to `FOLLOWER_GRACE_MAX`. If the drain itself makes the
-/// hook fail, a fixed short wait would make the services flap.
+/// The time doubles with each attempt, up to `FOLLOWER_GRACE_MAX`. The drain itself may be what
+/// makes the hook fail, and frequent attempts would then make the services flap.
 const FOLLOWER_GRACE_MIN: Duration = Duration::from_secs(5);
 const FOLLOWER_GRACE_MAX: Duration = Duration::from_secs(80);
 
@@ -143,7 +143,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
         if let Some(daemon) = Daemon::find(self.session) {
             let report = daemon.read_report().await?;
-            // Treat a standby like a member, because it may be promoted at any time.
+            // Count a standby as a member instead of a worker. It may become a member at any time,
+            // and its reboot could then affect the quorum.
             self.own.is_worker = report.role == Role::Worker;
             self.own.name = Some(report.name);
             self.daemon = Some(daemon);
@@ -163,7 +164,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 Ok(None) => return Ok(()),
                 Ok(Some(pause)) => self.pause(pause).await,
                 Err(failure) => {
-                    // Restart the drain's timeouts, because announcers cannot withdraw their keys during an outage.
+                    // The failure may mean a cluster outage, during which announcers cannot
+                    // withdraw their keys. Restart the drain's timeouts, so that the outage does
+                    // not count against them.
                     if let Some(drained_at) = &mut self.drained_at {
                         *drained_at = Instant::now();
                     }
@@ -277,10 +280,11 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 return Ok(Some(RebootPause::Restraint(reason)));
             }
             RebootStep::WaitFor(reason) if is_locked_out => {
-                // This host cannot get the reboot lock. If no holder has a name, the cause is the
-                // lock's `--max` limit, or a holder that uses CoreOS's locksmith. The cluster's
-                // reboot queue knows about neither, so leave the queue to avoid blocking the hosts
-                // behind this one.
+                // Leave the cluster's reboot queue if the reboot lock is unavailable for a reason
+                // that the queue cannot see. This host would otherwise block the hosts behind it.
+                //
+                // That is the case if no holder of the lock has a host name. The cause is then the
+                // lock's `--max` limit, or CoreOS's locksmith, which records only a machine id.
                 if lock.holders.iter().all(|holder| holder.name.is_none()) {
                     self.leave_queue().await?;
                 }
@@ -359,9 +363,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             );
         }
 
-        // Save a new pending-reboot record, discarding that of any earlier attempt. The old record
-        // lists services to wait for, but they no longer matter, because that attempt no longer
-        // holds the reboot lock.
+        // Save a new pending-reboot record, and discard any record from an earlier attempt. That
+        // attempt no longer holds the reboot lock, so there is no need to wait for the services
+        // that it listed.
         self.pending = None;
         self.save(|_| {})?;
         if self.queued.is_none() {
@@ -425,7 +429,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(RebootPause::Room(response.queue_status.unwrap_or_default()))
     }
 
-    /// Leaves the cluster's queue, so that a reboot that cannot begin does not hold up other hosts.
+    /// Removes this host's reboot request from the cluster's queue. A request that stayed queued
+    /// while the host cannot reboot would hold up other hosts.
     async fn leave_queue(&mut self) -> Result<(), RebootFailure> {
         // The cluster drains a host when it grants the host's reboot. If this host is drained
         // although `self.queued` is still set, the reboot was granted and the response was lost. Do
@@ -438,10 +443,10 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     }
 
     /// Returns whether the local daemon has become available since this reboot attempt began. If
-    /// so, the caller determines this host's identity again before taking the reboot lock.
+    /// so, the caller runs `identify` again before it takes the reboot lock.
     ///
-    /// Always returns false once the attempt may hold the lock, because the holder's identity must
-    /// not change.
+    /// Returns false if this attempt may already hold the lock, because the identity under which
+    /// the lock was taken must stay the same.
     fn has_new_daemon(&self) -> bool {
         self.daemon.is_none() && !self.is_revocable() && Daemon::find(self.session).is_some()
     }

@@ -74,7 +74,8 @@ pub(super) struct PendingFile {
 }
 
 impl PendingFile {
-    /// Takes an exclusive lock on the pending-reboot file. Returns `None` if another process holds that lock.
+    /// Takes an exclusive lock on the directory of the pending-reboot file. Returns `None` if
+    /// another process holds that lock.
     pub(super) fn try_open() -> Result<Option<Self>, RebootError> {
         let failed = |error| RebootError::Local(format!("cannot lock {DIRECTORY}: {error}"));
 

@@ -65,7 +65,8 @@ pub(super) fn find_package_change() -> Option<String> {
     Some(format!("the package manager, which holds {path}"))
 }
 
-/// Starts and enables `etcd-reboot-finish.service`, which releases the reboot lock.
+/// Starts and enables `etcd-reboot-finish.service`. That unit releases the reboot lock after the
+/// boot, or if `etcdctl reboot` is killed.
 pub(super) async fn arrange_finish() -> Result<(), RebootError> {
     let unit = "etcd-reboot-finish.service";
     require(&["enable", "--now", "--no-block", unit])

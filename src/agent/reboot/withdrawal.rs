@@ -38,10 +38,10 @@ impl DrainProgress {
     /// Determines what a drain that began `age` ago is still waiting for.
     ///
     /// The drain waits for hooks, such as a load balancer's, to apply the removal of each service's
-    /// key. It normally gives up on a slow or failing hook with a warning.
+    /// key. If a hook is slow or failing, the drain normally warns and stops waiting.
     ///
-    /// `needs_followers` lists the keys that the hooks must drop before the host may reboot. The
-    /// drain does not give up on those keys, unless the service itself is failing.
+    /// `needs_followers` lists the keys whose removal must be applied before the host may reboot.
+    /// The drain keeps waiting for those keys, unless the service itself is failing.
     pub(super) fn of(items: &Items, needs_followers: &[String], age: Duration) -> Self {
         let mut progress = Self::default();
         let is_within_timeout = age < DRAIN_TIMEOUT;

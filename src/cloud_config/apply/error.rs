@@ -9,7 +9,8 @@ pub enum Error {
     /// The lock file that prevents concurrent runs of `etcd-cloudinit` cannot be opened or locked.
     #[error("cannot lock out other runs: {0}")]
     Lock(io::Error),
-    /// A path cannot be resolved, or no file can be written there. Nothing was changed.
+    /// A path cannot be resolved, or no file can be written there. This is normally detected before
+    /// anything is changed.
     #[error("cannot write {path}: {error}")]
     Path {
         /// The path at which the plan would have changed a file.
@@ -17,8 +18,7 @@ pub enum Error {
         /// The error from resolving or inspecting the path.
         error: io::Error,
     },
-    /// Writing a file failed during the run. Unlike with `Path`, earlier steps may already have
-    /// changed the host.
+    /// Writing a file failed during the run. Earlier steps may already have changed the host.
     #[error("cannot write {path}: {error}")]
     Write {
         /// The absolute path of the file, without the `--root` prefix.

@@ -37,7 +37,8 @@ pub struct Host<'o> {
     /// Errors that do not stop the run.
     pub(super) errors: Vec<Error>,
     pub(super) has_changed: bool,
-    /// The lock that excludes other runs, held until this value is dropped.
+    /// The lock that prevents concurrent runs of `etcd-cloudinit`. It is held until the `Host` is
+    /// dropped.
     lock: Option<lock::RunLock>,
 }
 
@@ -177,7 +178,8 @@ impl<'o> Host<'o> {
     ///
     /// # Errors
     ///
-    /// - [`Error::Path`]: a file cannot be written. This is detected before anything is changed.
+    /// - [`Error::Path`]: a path cannot be resolved, or no file can be written there. This is
+    ///   normally detected before anything is changed, but can also stop the run partway through.
     /// - [`Error::Incomplete`]: some SSH keys, file owners or unit commands failed. The rest of the
     ///   plan was applied.
     /// - Any other [`Error`]: a step failed, and the following steps were skipped.

@@ -14,7 +14,8 @@ use crate::host::stderr;
 /// other users cannot hold the lock.
 const DIRECTORY: &str = "run/etcd-cloudinit";
 
-/// The lock file used with `--root`. It exists only during a run, so that it does not end up in an image.
+/// The lock file used with `--root`. It is removed after the run, so that it does not stay in the
+/// system image that is being built.
 const TEMPORARY_FILE: &str = ".etcd-cloudinit.lock";
 
 /// The file lock that prevents concurrent runs of `etcd-cloudinit`. It is released on drop.

@@ -242,8 +242,8 @@ impl Host<'_> {
     /// Warns that the owner of `path` could not be set, and records an error without stopping the
     /// run.
     ///
-    /// No error is recorded when writing to an image with `--root`. The image's accounts may differ
-    /// from the host's, and root privileges may be missing.
+    /// With `--root`, only warns, because the failure is expected when writing to an image: its
+    /// accounts may differ from the host's, and this process may lack root privileges.
     fn report_owner(&mut self, path: &str, owner: &str) {
         let error = Error::Owner {
             path: String::from(path),

@@ -141,8 +141,8 @@ pub(crate) fn is_service_name(name: &str) -> bool {
         && !name.ends_with('@')
 }
 
-/// Warns about settings that end in a `#` comment, in each `announce.d` file that the document
-/// writes.
+/// Warns about settings that end in a `#` comment, because systemd reads the comment as part of the
+/// value. Checks each `announce.d` file that the document writes.
 pub(super) fn warn_of_comments(document: &Document, checked: &Checked, report: &mut Report) {
     let is_read = |path: &str| path.starts_with(paths::ANNOUNCE_DIRECTORY);
     for file in checked.files.iter().filter(|file| is_read(&file.path)) {

@@ -23,7 +23,8 @@ pub struct Checked {
     pub files: Vec<File>,
     /// The environment variables of each service, keyed by unit name (such as `etcd.service`).
     pub environments: BTreeMap<&'static str, BTreeMap<String, String>>,
-    /// The variables of flannel, which are written to a file of their own.
+    /// The variables from `coreos.flannel`, which are written to the options file of
+    /// `flanneld.service`.
     pub flannel: BTreeMap<String, String>,
     /// The validated items of `coreos.units`.
     pub units: Vec<Unit>,

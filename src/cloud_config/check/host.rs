@@ -5,7 +5,7 @@ use crate::cloud_config::document::Located;
 use crate::cloud_config::merge::{Merged, to_host_name};
 use crate::cloud_config::report::{Report, quoted};
 
-/// Validates `hostname`, and returns the normalized name.
+/// Validates the cloud-config's `hostname` setting, and returns the normalized name.
 pub(super) fn hostname(name: &Located<String>, report: &mut Report) -> Option<String> {
     const EXPECTED: &str = "expected at most 253 letters, digits, - and .";
     let text = name.value.trim();

@@ -168,7 +168,8 @@ fn check_user(user: &document::User, accounts: &Accounts, report: &mut Report) -
     })
 }
 
-/// Returns the users who receive SSH keys, with their keys. The top-level keys go to `ssh_user`.
+/// Returns the users who receive SSH keys, with their keys. The keys in the document's top-level
+/// `ssh_authorized_keys` go to `ssh_user`.
 pub(super) fn key_holders(
     document: &Document,
     accounts: &Accounts,

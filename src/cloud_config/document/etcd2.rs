@@ -307,7 +307,7 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
     };
 
     // `initial-cluster` may list several peer URLs for a member, but the member advertises only
-    // one. Pick it with `choose`, as `set_addresses` does for the member's own configuration.
+    // one. Use `choose` here, because `set_addresses` picks the advertised URL in the same way.
     let members = members.map(|(name, urls)| (name.to_owned(), choose(&urls.join(","), PEER_PORT)));
     let members: InitialCluster<String> = members.collect();
     if is_proxy(values) {

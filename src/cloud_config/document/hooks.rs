@@ -9,7 +9,8 @@ use crate::util::nearest::nearest;
 use crate::yaml::node::{Entry, Located, Node, Value};
 use crate::yaml::report::{Position, Report, quoted};
 
-/// The security settings that must never be ignored: without them a command runs as root, or a file is world-readable.
+/// The hook settings that are unsafe to ignore. Ignoring one could make a command run as root, or
+/// leave a file world-readable.
 const RESTRICTIONS: [&str; 3] = ["user", "mode", "owner"];
 
 /// A hook defined by one item of the document's `coreos.exec-watch` list.
@@ -167,9 +168,9 @@ fn setting(shape: Shape, entry: &Entry<'_>, what: &str, report: &mut Report) -> 
         }
         Shape::Text | Shape::Texts | Shape::Command | Shape::Number | Shape::Mode => {
             let text = entry.text(what, report)?;
-            // YAML reads an unquoted mode without a leading zero, such as `644`, as decimal, but
-            // file modes are octal. Keep such a mode as a number, because the hook's validation
-            // then rejects it.
+            // Keep an unquoted mode without a leading zero, such as `644`, as a number, so that the
+            // hook's validation rejects it. Such a mode is a mistake: YAML reads it as decimal, but
+            // file modes are octal.
             let is_decimal = matches!(shape, Shape::Mode)
                 && node.plain().is_some_and(|mode| !mode.starts_with('0'));
             let is_numeric = is_decimal || matches!(shape, Shape::Number);

@@ -9,10 +9,9 @@ use crate::cloud_config::report::{Position, Report};
 /// The `coreos.hooks-from` setting, which lets a host run hooks that are stored in keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::cloud_config) enum HooksFrom {
-    /// `--sections` excludes `coreos.hooks-from`.
+    /// The section was not read, because `--sections` does not select it.
     #[default]
     Skipped,
-    /// The document has no `coreos.hooks-from` section.
     Absent,
     /// The section, at the given position, lists no prefixes.
     Empty(Position),
@@ -44,7 +43,8 @@ pub(super) fn parse(entry: &Entry<'_>, report: &mut Report) -> HooksFrom {
     HooksFrom::OptIn(text)
 }
 
-/// Returns the API and the prefixes, or `None` if the section is malformed.
+/// Returns the `api` and `prefixes` settings of `coreos.hooks-from`, or `None` if the section is
+/// malformed.
 fn read_settings(section: &Node) -> Option<(&str, Vec<&str>)> {
     let has_unknown_key = section.other_keys(&["api", "prefixes"]).next().is_some();
     if has_unknown_key || section.find_duplicate().is_some() {

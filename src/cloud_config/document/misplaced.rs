@@ -76,8 +76,8 @@ fn is_anchor_of(entry: &Entry<'_>, later: &Entry<'_>) -> bool {
 }
 
 struct Search<'a> {
-    /// The entries that are correctly placed in the `coreos.etcd` or `coreos.etcd2` section that is
-    /// in effect.
+    /// The entries that are correctly placed in `coreos.etcd`, or in `coreos.etcd2` if that section
+    /// is used instead.
     options: Vec<Entry<'a>>,
     report: &'a mut Report,
 }

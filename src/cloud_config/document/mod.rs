@@ -46,8 +46,8 @@ pub struct Document {
     pub users: Vec<User>,
     /// The files to write, in document order.
     pub write_files: Vec<FileEntry>,
-    /// The paths in `write_files` that cloud-init is expected to write. Empty unless `--sections`
-    /// excludes `write_files`.
+    /// The paths in `write_files`, if `--sections` leaves that section to cloud-init. Empty if
+    /// `etcd-cloudinit` writes the files itself.
     pub(super) foreign_files: Vec<Located<String>>,
     /// The environment variables of `etcd.service`, taken from `coreos.etcd` or translated from
     /// `coreos.etcd2`.

@@ -14,9 +14,9 @@ use crate::config::validate::proxy::parse_mode;
 use crate::config::{OWN_FOLDER, UNIT_DATA_DIR};
 use crate::util::nearest::nearest;
 
-/// Reports mistakes in `write_files` that would leave a security-relevant file skipped, or written
-/// with the wrong permissions. `is_applied` is true if this program, rather than cloud-init,
-/// applies `write_files`.
+/// Reports mistakes in `write_files` that would cause a security-relevant file to be skipped or to
+/// get the wrong permissions. `is_applied` is true if `etcd-cloudinit` writes the files, and false
+/// if cloud-init does.
 pub(super) fn check(root: &Node, is_applied: bool, report: &mut Report) {
     let mut is_of_etcd = false;
     for item in list_items(root) {

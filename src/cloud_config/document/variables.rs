@@ -175,7 +175,8 @@ pub(super) fn etcd(
     }
 }
 
-/// Reports an unknown key in an etcd section. It is an error if the key looks like a typo or a security setting.
+/// Reports an unknown key in the cloud-config's `section` of etcd options. The key counts as an
+/// error if it looks like a typo or a security setting.
 pub(super) fn refuse_unknown(
     entry: &Entry<'_>,
     section: &str,
@@ -348,7 +349,8 @@ pub(super) fn value(
     let is_list = kind == Kind::List && matches!(entry.value.value, Value::List(_));
     let is_text = entry.value.scalar().is_some()
         || is_list && entry.value.children().all(|item| item.scalar().is_some());
-    // Allow an empty `proxy`, because a template shared by members and workers leaves it empty for members.
+    // Allow an empty `proxy` option. If one template generates the cloud-config of both members and
+    // workers, it leaves `proxy` empty for members.
     let is_member = entry.name == "proxy" && entry.value.value == Value::Null;
     if !is_text && !is_member && is_security_key(&entry.name) {
         let message = format!(

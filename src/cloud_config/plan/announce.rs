@@ -10,7 +10,6 @@ use crate::cloud_config::check::{Announcement, Unit, Verb};
 use crate::cloud_config::paths::{self, ANNOUNCE_RECORD};
 use crate::cloud_config::quote;
 
-/// The announcements that the document requests, and those that earlier runs set up.
 pub(crate) struct Announcements<'a> {
     pub(crate) wanted: &'a [Announcement],
     /// The names of the services for which earlier runs of `etcd-cloudinit` set up an announcer.

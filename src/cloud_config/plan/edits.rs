@@ -62,11 +62,11 @@ impl Plan {
                 // Do not restart the hooks, because only the header comment differs.
                 Some(current) if current == new => file.notify = Notify::Nothing,
                 Some(current) if written.is_some_and(|written| written == current) => {}
-                // The file was edited on this host. Keep the edit unless the cloud-config's version
-                // of the file has changed since an earlier run wrote it (`written`).
+                // The file was edited on this host. Keep the edit if the cloud-config still has the
+                // content that an earlier run wrote (`written`).
                 //
-                // If there is no record of what was written, keep the edit only for a file from
-                // `write_files`. Releases older than 0.3.0 did not record those files.
+                // If `written` is unknown, keep the edit only for a file from `write_files`. A
+                // release older than 0.3.0 may have written that file without recording it.
                 Some(_)
                     if written.map_or(is_listed, |written| is_same(written, new, addresses)) =>
                 {

@@ -11,7 +11,8 @@ pub struct Changes {
     /// The names of the units whose files this run has changed. A running unit among them is
     /// restarted instead of started.
     pub changed: BTreeSet<String>,
-    /// Whether systemd has to reload its unit files.
+    /// Whether `systemctl daemon-reload` is needed, because a unit file, a drop-in or a
+    /// systemd-networkd file has changed.
     pub reload: bool,
     /// Whether systemd-networkd has to be restarted, because one of its configuration files has
     /// changed.

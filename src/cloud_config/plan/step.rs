@@ -8,7 +8,7 @@ use crate::cloud_config::check::{KeyHolder, MODE, Verb};
 pub struct Command {
     /// The program, followed by its arguments.
     pub words: Vec<String>,
-    /// The command's standard input, which is never printed.
+    /// The command's standard input. It is never printed, because it may contain a password hash.
     pub input: String,
 }
 
@@ -80,7 +80,7 @@ pub enum Step {
     Mask {
         /// The path of the unit file, which becomes the link.
         path: String,
-        /// The full unit name, such as `etcd.service`.
+        /// The unit name to pass to systemctl, such as `etcd.service`.
         unit: String,
     },
     /// Unmask a unit: remove its unit file if it is a link to `/dev/null` or empty.
@@ -88,7 +88,7 @@ pub enum Step {
         /// The path of the unit file. It is below `/run`, because only units with `runtime: true`
         /// are unmasked.
         path: String,
-        /// The full unit name, such as `etcd.service`.
+        /// The unit name to pass to systemctl, such as `etcd.service`.
         unit: String,
     },
 }
@@ -116,10 +116,11 @@ pub struct Service {
     pub verb: Option<Verb>,
 }
 
-/// A planned run of `systemctl enable` for one unit.
+/// A planned run of `systemctl enable`. It is skipped if the unit is already enabled and its files
+/// are unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Enable {
-    /// The unit name to pass to `systemctl enable`.
+    /// The unit name to pass to systemctl, such as `etcd.service`.
     pub unit: String,
     /// Whether the unit is enabled only until the next boot.
     pub runtime: bool,
@@ -159,8 +160,8 @@ impl Plan {
         });
     }
 
-    /// Plans to restart `unit` if it is running and this run changes its files. Does nothing if the
-    /// unit is already queued, for example because `coreos.units` lists it.
+    /// Plans to restart `unit` if it is running and the cloud-config changes the unit's files. Does
+    /// nothing if `services` already has an entry for the unit, for example from `coreos.units`.
     pub(super) fn restart_if_changed(&mut self, unit: &str) {
         self.queue_unless_listed(String::from(unit), None);
     }

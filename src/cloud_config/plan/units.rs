@@ -99,9 +99,9 @@ pub(super) fn is_secret(name: &str) -> bool {
     name.ends_with("_PASSWORD")
 }
 
-/// Returns the unit settings that let `etcd.service` write to a custom data directory. They also
-/// create the directory when the service starts, because its file system might not be mounted
-/// before then.
+/// Returns the unit settings that let `etcd.service` write to a custom data directory. They include
+/// an `ExecStartPre=` that creates the directory, because the directory's file system might not be
+/// mounted until the service starts.
 fn allow_data_directory(directory: &str) -> String {
     if !directory.starts_with('/') || Path::new(directory).starts_with(DATA_DIRECTORY) {
         return String::new();

@@ -36,7 +36,7 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     let (path, bytes) = match (read("user-data.txt")?, read("cloud-config.txt")?) {
         (None, None) => return Err(SourceError::NoUserData(directory)),
         // An empty `cloud-config.txt` means that cloud-init recognized no cloud-config in the
-        // user-data. Fall back to the raw `user-data.txt`.
+        // user-data. Use the raw `user-data.txt` if it looks like a cloud-config nonetheless.
         (Some((path, given)), Some((_, merged))) if merged.is_empty() => {
             (path, is_meant_as_document(&given).then_some(given))
         }

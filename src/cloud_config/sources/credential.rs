@@ -20,7 +20,7 @@ const NAME: &str = "etcd.cloud-config";
 /// Loads the cloud-config from the systemd credential, or from cloud-init's user-data if the
 /// credential is missing.
 ///
-/// Also prefers the user-data if the credential is just an unedited copy of the cloud-config in it.
+/// Also uses the user-data if the credential was copied from there and has not been edited since.
 /// Such a copy may be stale, or truncated because of a typo in the user-data.
 ///
 /// # Errors
@@ -68,8 +68,8 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
 /// Returns whether the user-data configures etcd in exactly one place: a top-level `coreos`
 /// section, or a document embedded in `write_files`.
 ///
-/// Returns false for empty user-data, so the document that is stored on this host stays in use if
-/// an operator clears the user-data.
+/// Returns false for empty user-data. If an operator clears the user-data, the host therefore keeps
+/// using its saved copy of the cloud-config.
 fn has_one_document(user_data: &Loaded) -> bool {
     let bytes = user_data.bytes.as_deref().unwrap_or_default();
     if let Some(found) = embedded::extract(bytes) {

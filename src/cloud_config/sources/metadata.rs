@@ -65,7 +65,8 @@ fn pointers(kind: Kind) -> &'static [&'static str] {
     }
 }
 
-/// Returns the Afterburn variables that may hold an address of this `kind`, without a prefix such as `AFTERBURN_GCP_`.
+/// Returns the names of the variables in which Afterburn, CoreOS's cloud agent, may store an
+/// address of this `kind`. The names omit the provider's prefix, such as `AFTERBURN_GCP_`.
 fn attributes(kind: Kind) -> &'static [&'static str] {
     match kind {
         Kind::PrivateIpv4 => &[

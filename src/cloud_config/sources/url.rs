@@ -12,8 +12,8 @@ use crate::host::stderr;
 use crate::net::ProxyRule;
 use crate::util::backoff::Backoff;
 
-/// Maximum number of attempts. With the delays this takes about a minute: enough for the network to come up,
-/// without blocking the boot for long.
+/// The maximum number of download attempts. With the delays between them, they take about a minute:
+/// enough for the network to come up, without blocking the boot for long.
 const ATTEMPTS_MAX: u32 = 15;
 
 /// The initial retry delay, which doubles after each failed attempt.
@@ -28,7 +28,8 @@ const DELAY_MAX: Duration = Duration::from_secs(5);
 /// - [`SourceError::Scheme`], [`SourceError::Credentials`], [`SourceError::Character`],
 ///   [`SourceError::Address`]: the URL cannot be used.
 /// - [`SourceError::Runtime`]: the HTTP client cannot be started.
-/// - [`SourceError::Status`]: the server responded with a client error, which a retry would not change.
+/// - [`SourceError::Status`]: the server responded with a 4xx status other than 408 or 429.
+/// - [`SourceError::Fetch`]: the response is too large, or is an insecure redirect.
 /// - [`SourceError::GaveUp`]: all attempts failed.
 pub(super) fn load(url: &str) -> Result<Loaded, SourceError> {
     let (address, path) = parse(url)?;

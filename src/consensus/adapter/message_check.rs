@@ -15,7 +15,6 @@ use crate::wal::Configuration;
 /// prevent all further elections.
 const TERM_JUMP_MAX: u64 = 1 << 24;
 
-/// The term and log position of this member.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LocalLogState {
     pub(crate) term: u64,

@@ -38,9 +38,8 @@ pub(crate) struct RaftLog {
 }
 
 impl RaftLog {
-    /// Creates the log from a recovered snapshot and the entries after it. `trailing_entries` is
-    /// the maximum number of entries that `compact` keeps for lagging followers, although a
-    /// snapshot covers them.
+    /// Creates the log from a recovered snapshot and the entries after it. When a snapshot replaces
+    /// log entries, `compact` keeps up to `trailing_entries` of them for lagging followers.
     pub(crate) fn new(
         hard_state: HardState,
         snapshot: SnapshotMeta,
@@ -151,8 +150,8 @@ impl RaftLog {
         self.entries.iter().filter(move |entry| entry.index > index)
     }
 
-    /// Returns and clears the flag that a follower needs a newer snapshot than
-    /// [`RaftLog::snapshot_meta`].
+    /// Returns whether a follower needs a newer snapshot than [`RaftLog::snapshot_meta`], and
+    /// clears that request.
     pub(crate) fn take_newer_wanted(&self) -> bool {
         self.newer_wanted.take()
     }

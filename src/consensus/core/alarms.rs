@@ -68,7 +68,7 @@ impl Difference {
 }
 
 impl Core {
-    /// Raises and ends the alarms of this member; called once per tick.
+    /// Raises and clears this member's alarms. Called once per tick.
     pub(super) fn maintain_alarms(&mut self, now: Duration) {
         let me = self.settings.member;
         let (bytes, active) = self.applier.with_store(|store| {
@@ -108,9 +108,9 @@ impl Core {
     /// Proposes alarm changes, unless the same changes are already in flight.
     fn send_changes(&mut self, changes: Vec<(Alarm, bool)>, now: Duration) {
         if changes.is_empty() {
-            // The alarms are up to date, so forget the last proposal. If an operator clears an
-            // alarm, this member may have to propose the same change again. The check below must
-            // not mistake that change for one that is still in flight.
+            // The alarms are up to date, so forget the last proposal. If an operator later clears
+            // an alarm, this member may have to raise it again. A leftover `sent` would make that
+            // new proposal look as if it were already in flight.
             self.alarms.sent = None;
         }
         if changes.is_empty() || self.leader().is_none() {
@@ -170,8 +170,8 @@ impl Core {
             full.map(|(member, _)| member.get()).collect()
         });
 
-        // Start the retry delay only if a transfer has begun. If no voter can take over, try again
-        // on the next tick.
+        // Start the `TRANSFER_INTERVAL` pause only if a leadership transfer has begun. If no voter
+        // can take over, try again on the next tick.
         if self.transfer_leadership_if(|id, _| !full.contains(&id)) {
             self.alarms.transferred = Some(now);
         }

@@ -34,8 +34,8 @@ pub(crate) struct Applier {
     hash_every: u64,
     events: Vec<Arc<Event>>,
     responses: Vec<Response>,
-    /// The commit index at startup. Entries up to this index are replays, so they are not written
-    /// to the audit log again.
+    /// The commit index at startup. Entries up to this index are replayed from before the restart,
+    /// so `logger` does not print their changes again.
     replayed_index: u64,
     logger: ChangeLogger,
     metrics: Arc<Metrics>,
@@ -371,7 +371,8 @@ impl Applier {
         self.responses.push(Response::V2(sender, written));
     }
 
-    /// Sends the buffered responses and events. No watch may start between [`Applier::apply`] and this call.
+    /// Sends the buffered responses and events. Call this after [`Applier::apply`], before any new
+    /// watch starts. The buffered events are already in the history that a new watch searches.
     pub(crate) fn deliver(&mut self) {
         if self.responses.is_empty() && self.events.is_empty() {
             return;

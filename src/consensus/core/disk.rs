@@ -32,9 +32,9 @@ pub(super) struct DiskWatch {
     /// The preallocated WAL space that is left after the disk has filled up, in bytes. `None` if
     /// the disk is not full.
     space: Option<u64>,
-    /// The sequence number and size in bytes of each unsynced WAL write. The list needs no limit of
-    /// its own, because pending proposals, peer messages and uncommitted entries are all limited
-    /// (see `WalQueue`).
+    /// The sequence number and size in bytes of each unsynced WAL write. The list cannot grow
+    /// without bound, because the sources of writes are limited: pending proposals, peer messages
+    /// and uncommitted entries (see `WalQueue`).
     unsynced: VecDeque<(u64, u64)>,
 }
 
@@ -79,8 +79,8 @@ impl Core {
             // This leader's disk has stalled. Transfer leadership to a voter that has synced more
             // of the log, and so has a faster disk.
             //
-            // If this leader has synced its whole log, and knows of the stall only from the kernel
-            // (`is_stuck`), no voter can be ahead. Accept any voter then.
+            // The kernel's I/O counters can show a stall (`is_stuck`) even if this leader has
+            // synced its whole log. No voter can be ahead then, so accept any voter.
             let log = &self.raft.raft.raft_log;
             let is_idle = self.disk.is_stuck && log.persisted == log.last_index();
             let beyond = if is_idle { 0 } else { log.persisted };

@@ -64,11 +64,11 @@ impl Core {
         }
     }
 
-    /// Advances the election timer of a member that may not start an election. Always returns
+    /// Advances the election timer of a member that is not allowed to campaign. Always returns
     /// false, meaning that no election started.
     ///
-    /// The timer must keep running, because the raft crate ignores vote requests until the old
-    /// leader has timed out.
+    /// The member needs the timer in order to vote for others, because the raft crate ignores vote
+    /// requests until the old leader has timed out.
     fn tick_without_campaign(&mut self) -> bool {
         let raft = &mut self.raft.raft;
         raft.election_elapsed = (raft.election_elapsed + 1).min(raft.election_timeout());
@@ -93,12 +93,12 @@ impl Core {
         }
     }
 
-    /// Returns whether to pass a vote request to the raft crate. A request is dropped only to break
-    /// a tie, which would cause a split vote.
+    /// Returns whether to pass a vote request to the raft crate. A request is dropped only to
+    /// prevent a split vote.
     ///
-    /// In a tie, this member and the sender both request pre-votes with equal logs. If this member
-    /// has the lower id, it abandons its campaign. If it has the higher id, it drops the sender's
-    /// requests for a while.
+    /// A split vote can occur if this member and the sender both request pre-votes, and their logs
+    /// are equally up to date. If this member has the lower id, it abandons its campaign. If it has
+    /// the higher id, it drops the sender's requests for half an election timeout.
     pub(super) fn may_see_vote_request(&mut self, from: MemberId, message: &RaftMessage) -> bool {
         let local_last = self.last_entry();
         let raft = &mut self.raft.raft;
@@ -111,9 +111,9 @@ impl Core {
             return true;
         }
 
-        // In a tie, this member has the higher id here, so drop the request. Stop dropping requests
-        // after half an election timeout, so that the sender can win if this member's campaign
-        // stalls.
+        // If `is_tie` holds at this point, this member has the higher id and wins the tie, so drop
+        // the sender's pre-vote request. Accept it after half an election timeout, so that the
+        // sender can be elected if this member's campaign stalls.
         !is_tie || raft.election_elapsed > self.settings.election_ticks / 2
     }
 

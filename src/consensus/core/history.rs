@@ -11,17 +11,16 @@ use super::Core;
 use crate::store::mvcc::{Keyspace, Revision};
 use crate::store::{ClusterTime, Store};
 
-/// The divisor for the least amount of old v3 key versions that is worth compacting to free space.
-/// That amount is `quota / QUOTA_SHARE_MIN` bytes, capped at `LAG_BYTES / 2`. Without a minimum, a
-/// nearly full store would be compacted after every write.
+/// The divisor that sets the minimum size of v3 history that is worth compacting to free space. The
+/// minimum is `quota / QUOTA_SHARE_MIN` bytes, capped at `LAG_BYTES / 2`. Without it, a nearly full
+/// store would be compacted after every write.
 const QUOTA_SHARE_MIN: u64 = 64;
 
-/// The maximum bytes of old key versions that do not count towards the quota. Automatic compaction
-/// frees old versions when the store nears its quota, and this exemption lets writes continue in
-/// the meantime.
+/// The maximum size of the old key versions that are exempt from the quota, in bytes. The exemption
+/// lets writes continue near the quota while automatic compaction frees those versions.
 ///
-/// The exemption is limited, because the compaction may never happen. Only the leader proposes
-/// compactions, and the leader's settings may differ from this member's.
+/// It is limited because that compaction may never happen: the leader proposes it, and the leader's
+/// settings may turn it off.
 const LAG_BYTES: usize = 64 << 20;
 
 /// The size of the v3 history above which compaction is urgent, if the store is also near its
@@ -103,11 +102,12 @@ impl Core {
         1 + 2 * behind
     }
 
-    /// Returns the store size to compare with the quota. Excludes up to [`LAG_BYTES`] of old v3
-    /// versions, which automatic compaction may be about to free.
+    /// Returns the store size to compare with the quota. Up to [`LAG_BYTES`] of old v3 key versions
+    /// are subtracted from the real size, because the default compaction policy may be about to
+    /// free them.
     ///
-    /// Excludes nothing on a leader with a configured history retention, because that setting turns
-    /// this compaction off.
+    /// A leader with a configured history retention returns the full size, because that setting
+    /// replaces the default policy.
     pub(super) fn count_quota_bytes(&self, store: &Store) -> u64 {
         let is_kept = self.keeps_history && self.leads();
         let allowance = if is_kept { 0 } else { LAG_BYTES };

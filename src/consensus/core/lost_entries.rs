@@ -29,13 +29,14 @@ const REPORT_AFTER: Duration = Duration::from_secs(5);
 /// The interval between repeated reports that this member's Raft log lacks committed entries.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
-/// The commit position that peers have reported, and related timers. Used to detect entries that
-/// are missing from this member's log.
+/// The state with which this member detects that its log lacks entries that its peers report as
+/// committed.
 #[derive(Default)]
 pub(super) struct KnownEntries {
-    /// The term and index of the last entry known to be committed. If this member's log has lost
-    /// that entry, the term of the log's last entry may stand in as a lower bound for the real
-    /// term.
+    /// The term and index of the last entry known to be committed.
+    ///
+    /// The term can be too low. If a heartbeat reveals that this member has lost that entry, only
+    /// the index is known, so the term is taken from the last entry in this member's log.
     committed: (u64, u64),
     /// The time until which this member does not vote (see `ABSTENTION_TIMEOUTS`).
     abstains_until: Duration,

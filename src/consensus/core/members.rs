@@ -26,16 +26,16 @@ const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Number of election timeouts for which a leader tries to transfer leadership when its own removal is requested.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
-/// The number of election timeouts without a leader after which this member believes a peer's
-/// report that another process is running with this member's ID. This member then stops, on the
-/// assumption that it is the clone.
+/// The number of election timeouts that this member must spend without a leader before it concludes
+/// that it is a clone, and stops. This applies only if a voter reports that another process is
+/// running with this member's ID.
 const COPY_TIMEOUTS: u32 = 5;
 
 /// The timestamps that this member uses to decide whether the other members are alive.
 pub(super) struct PeerActivity {
     last_heard: BTreeMap<MemberId, Duration>,
-    /// The time at which this member became leader. It is reset when the process resumes after
-    /// being suspended.
+    /// The earliest time from which the leader measures a peer's silence: when this member became
+    /// leader, or when its process last resumed from a pause.
     leads_since: Duration,
     /// The time of the last timer tick. A long gap between ticks shows that this process was
     /// paused.
@@ -44,8 +44,8 @@ pub(super) struct PeerActivity {
     /// The peer URL that each member announced when it last connected. It overrides the URL in the
     /// store, which can be wrong in two cases:
     ///
-    /// - The member has moved. Its new URL cannot be stored without a leader, and the election may
-    ///   need its vote.
+    /// - The member has moved. Storing its new URL takes a leader, but electing a leader may
+    ///   require reaching that member first.
     /// - An operator has changed the URL, but the member listens at its old address until it
     ///   restarts.
     announced_urls: BTreeMap<MemberId, String>,
@@ -147,7 +147,7 @@ impl Core {
         self.peer_activity.record_learners(&learners, now);
     }
 
-    /// Logs members that the leader no longer hears from, and those that it hears from again.
+    /// Logs each member that has stopped responding to this leader, or has resumed.
     fn log_silent_members(&mut self, now: Duration) {
         let limit = 2 * self.settings.election_timeout();
         let configuration = self.applier.configuration();
@@ -216,8 +216,9 @@ impl Core {
         let last = raft.raft_log.last_index();
         raft.prs().get(id.get()).is_some_and(|progress| {
             let is_near = progress.matched + self.settings.learner_lag_max >= committed;
-            // Also accept a follower that has the whole log, because an idle follower may never
-            // enter the `Replicate` state.
+            // Require that the leader is streaming entries to the follower (`Replicate`), or that
+            // the follower has the whole log. An idle follower may never enter the `Replicate`
+            // state.
             is_near && (progress.state == ProgressState::Replicate || progress.matched == last)
         })
     }
@@ -446,9 +447,9 @@ impl Core {
     /// The report is trusted only if `by` is a voter, and this member has had no leader for
     /// `COPY_TIMEOUTS` election timeouts.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
-        // Check `raft_status.leader` as well as `self.leader()`, because `raft_status` can lag
-        // behind Raft. `led_since` is the time at which `raft_status.leader` last changed, so it
-        // tells when the leader was lost only once that field is `None`.
+        // `led_since` is the time at which `raft_status.leader` last changed, and that field can
+        // lag behind `self.leader()`. Require both to be `None`, so that `led_since` is the time at
+        // which the leader was lost.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
         let leaderless = now.saturating_sub(self.raft_status.led_since);
         !has_leader
@@ -467,8 +468,8 @@ impl Core {
                 .any(|entry| member_changes::removes(entry, me))
     }
 
-    /// Returns whether this member's removal from the cluster is confirmed. Only then can it stop
-    /// without harming the other members.
+    /// Returns whether this member's removal from the cluster is confirmed, for example by its own
+    /// Raft log or by reports from enough voters. The member can then stop safely.
     pub fn is_removed(&self) -> bool {
         self.removed
     }

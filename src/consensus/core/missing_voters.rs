@@ -25,27 +25,29 @@ use crate::store::Store;
 /// smaller.
 #[derive(Default)]
 pub(super) struct FullQuorum {
-    /// Whether the leader reaches too few voters to serve reads and writes. It needs a majority of
-    /// all voters, including those in the cluster's initial configuration that have not joined yet.
+    /// Whether the leader must stop serving reads and writes because it cannot reach a majority of
+    /// all voters. The count includes the cluster's initial voters that have not joined yet.
     pub(super) is_lost: bool,
-    /// Whether the leader must force a new Raft term, which resets each lease to its full TTL. This
-    /// makes up for the time in which too few voters were reachable (`is_lost`), and clients could
-    /// not renew their leases.
+    /// Whether the leader must force a new Raft term, in order to reset each lease to its full TTL.
+    /// This is needed after too few voters were reachable (`is_lost`), because clients could not
+    /// renew their leases during that time.
     needs_new_term: bool,
     /// The voters that have responded to each pending read-index query, keyed by the context bytes
     /// that identify the query.
     responses: BTreeMap<Bytes, BTreeSet<MemberId>>,
-    /// The batches of writes that the leader has delayed until a majority of all voters, joined or
-    /// not, answers a read-index query. The `u64` is the batch's sequence number, and also the ID
-    /// of its query.
+    /// The batches of writes that the leader delays to prevent split brain. Each batch waits until
+    /// a majority of all voters has answered a read-index query. Voters that have not joined yet
+    /// count towards the total.
+    ///
+    /// The `u64` is the batch's sequence number, and also the ID of its query.
     held: VecDeque<(u64, Vec<Forwarded>)>,
     last_batch: u64,
 }
 
 impl Core {
-    /// Returns the size of a majority of all voters, counting the initial voters that have not
-    /// joined yet. Returns `None` if Raft's own quorum, which counts only the voters that have
-    /// joined, is just as large.
+    /// Returns the number of voters that form a majority if the initial voters that have yet to
+    /// join are counted too. Returns `None` if that number equals Raft's quorum, which counts only
+    /// the voters that have joined.
     pub(super) fn full_quorum_size(&self) -> Option<usize> {
         let voters = self.applier.configuration().voters.len();
         let missing = (self.applier).with_store(|store| store.missing_voters().count());
@@ -62,9 +64,9 @@ impl Core {
 
     /// Returns whether this leader may expire keys and leases.
     ///
-    /// If some of the cluster's initial voters have not joined yet, they could be serving as a
-    /// second cluster. Raft's quorum does not count them. To prevent split brain, the leader must
-    /// then have heard recently from a majority of all voters, joined or not.
+    /// Raft's quorum ignores any of the cluster's initial voters that have yet to join, although
+    /// they could be serving as a second cluster. To prevent split brain in that case, the leader
+    /// must have heard recently from a majority of all voters, joined or not.
     pub(super) fn may_expire(&self, now: Duration) -> bool {
         let has_responded = |size| {
             let liveness = self.liveness(now);

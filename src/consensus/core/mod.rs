@@ -85,10 +85,10 @@ pub struct Core {
     /// The entries queued for the leader's next proposal batch.
     proposals: Vec<(Option<CommandId>, eraftpb::Entry)>,
     /// The highest sequence number among the commands that each follower has forwarded in this
-    /// term. Only the leader uses it.
+    /// term. The leader uses it to detect that a command may be a duplicate.
     last_forwarded: BTreeMap<MemberId, u64>,
     pipeline: pipeline::Pipeline,
-    /// The commit index sent to each follower, if this member leads.
+    /// The leader's record of which commit index it has sent to each follower.
     commit_notifier: commit_notifier::CommitNotifier,
     /// Queued messages for peers. The next [`Work`] sends them, along with any new messages from
     /// the raft crate.
@@ -98,15 +98,17 @@ pub struct Core {
     /// The snapshot being installed, as (number of the raft crate's `Ready` batch, Raft index). The
     /// snapshot counts as applied once that batch is on disk.
     installing: Option<(u64, u64)>,
-    /// The timestamp of the last proposed entry that expires keys or updates the cluster clock,
-    /// until that entry is applied. It keeps the leader from proposing the same expiries again.
+    /// The timestamp of the latest in-flight log entry that expires keys or updates the cluster
+    /// clock. It keeps the leader from proposing the same expiries again. `None` once that entry is
+    /// applied.
     clock_proposed: Option<ClusterTime>,
-    /// The timestamp of the last proposed entry that compacts the v3 history or expires leases,
-    /// until that entry is applied. While it is set, `propose_maintenance` does nothing.
+    /// The timestamp of the latest in-flight Raft entry that compacts the v3 history or expires
+    /// leases. It is cleared once that entry is applied. Until then, `propose_maintenance` proposes
+    /// nothing more.
     maintenance_proposed: Option<ClusterTime>,
-    /// The v3 revision at which this leader last proposed to free compacted key versions.
-    /// `count_steps` counts the writes since then, so that freeing keeps up with the write rate.
-    /// `None` while no maintenance is due.
+    /// The v3 revision at the time of this leader's last maintenance proposal, or `None` while no
+    /// maintenance is due. Maintenance frees compacted key versions. To keep up with the write
+    /// rate, `count_steps` scales that work by the writes since this revision.
     maintained_revision: Option<Revision>,
     /// Whether the operator has configured an auto-compaction retention. If so, the core skips its
     /// default compaction of old v3 versions.
@@ -125,7 +127,8 @@ pub struct Core {
     removed_ids: Option<Vec<MemberId>>,
     /// Whether this member's own removal from the cluster is confirmed.
     removed: bool,
-    /// The peers that have reported this member's removal.
+    /// The peers that have told this member that it was removed from the cluster. Reports from
+    /// enough voters confirm the removal.
     removal_reports: BTreeSet<MemberId>,
     /// Whether a leader tried to overwrite a log entry that this member has already committed.
     has_conflict: bool,
@@ -380,7 +383,8 @@ impl Core {
         }
     }
 
-    /// Records that all WAL writes up to `number` are on disk.
+    /// Records that all WAL writes up to the sequence number `number` are on disk, and queues the
+    /// messages that were waiting for those writes.
     pub fn persisted(&mut self, number: u64) {
         self.record_synced(number);
         if let Some((reached, messages)) = self.pending_readies.take_persisted(number) {
@@ -436,15 +440,15 @@ impl Core {
         }
     }
 
-    /// Returns whether this member may start an election. If not, the raft crate must not be
-    /// ticked, because a tick can start one. Returns false in three cases:
+    /// Returns whether this member may start an election. The caller must check this before it
+    /// ticks the raft crate, because a tick can start an election. Returns false in three cases:
     ///
     /// - A snapshot is being installed. The raft crate would read entries that the snapshot has
     ///   replaced.
     /// - This member is not the leader, and committed entries may be missing from its log.
     /// - This member is the only voter, is not yet the leader, and has unsynced entries. A
-    ///   candidate normally syncs its log before it requests votes. A sole voter requests none, so
-    ///   it would become leader with entries that are not on disk.
+    ///   candidate normally syncs its log before it requests votes. A sole voter requests no votes,
+    ///   so it would become leader with unsynced entries.
     fn may_campaign(&self) -> bool {
         let alone = self.applier.configuration().voters == [self.settings.member.get()];
         self.installing.is_none()
@@ -481,8 +485,9 @@ impl Core {
         let Some(bytes) = bytes else {
             self.snapshots.record_failed();
             if self.snapshots.is_stuck() {
-                // Writing a needed snapshot keeps failing here. Transfer leadership, so that a
-                // member with a working disk can provide the snapshot to a lagging follower.
+                // This member has repeatedly failed to write a snapshot that is needed, for example
+                // by a lagging follower. Transfer leadership, so that a member with a working disk
+                // can provide the snapshot.
                 self.transfer_leadership();
             }
             return;

@@ -16,9 +16,9 @@ use crate::consensus::message::{Body, Forwarded, Message};
 use crate::store::mvcc::{self, Operation};
 use crate::store::{ClusterTime, Command, CommandId, WallTime, codec};
 
-/// The maximum error in the stored offset between the cluster clock and wall time. The leader
-/// corrects a larger error from its own wall clock. The limit exceeds the usual clock skew between
-/// hosts.
+/// The maximum error in the stored offset between the cluster clock and wall time. If the error is
+/// larger, the leader recomputes the offset from its own wall clock. The limit is high enough that
+/// the usual clock skew between hosts causes no correction.
 const WALL_CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
 
 impl Core {
@@ -64,11 +64,11 @@ impl Core {
         }
     }
 
-    /// Queues commands for proposal.
+    /// Queues commands for proposal, or holds them back to prevent split brain.
     ///
-    /// Raft counts only the voters that have joined. While some of the cluster's initial voters are
-    /// missing, Raft's quorum may therefore be a minority of all voters. To prevent split brain,
-    /// the leader then holds the commands until a majority of all voters has answered a heartbeat.
+    /// Raft counts only the voters that have joined. If some of the cluster's initial voters have
+    /// yet to join, Raft's quorum may be a minority of all voters. The leader then holds the
+    /// commands until a majority of all voters has answered a heartbeat.
     pub(super) fn propose_commands(&mut self, commands: Vec<Forwarded>, now: Duration) {
         if self.leads() && self.full_quorum_size().is_some() {
             self.hold_writes(commands);
@@ -182,8 +182,9 @@ impl Core {
             return;
         }
 
-        // Find the next TTL deadline that needs an `Expire`. If an earlier clock entry is still in
-        // flight, consider only the deadlines after its timestamp (`clock_proposed`).
+        // Find the next TTL deadline that needs an `Expire`. If the previous log entry from this
+        // function is still in flight, consider only the deadlines after that entry's timestamp
+        // (`clock_proposed`).
         //
         // Do not wait for that entry to be applied, because a stalled disk on the leader would then
         // delay later expiries.
@@ -214,7 +215,8 @@ impl Core {
     }
 
     /// Queues the log entries that compact the v3 history, free compacted versions and expire
-    /// leases. Does nothing unless they are due and the previous such entries have been applied.
+    /// leases. Acts only if that work is due, and the entries that this function queued last time
+    /// have been applied.
     pub(super) fn propose_maintenance(&mut self, now: Duration) {
         if self.maintenance_proposed.is_some() || !self.has_log_space(0) {
             return;

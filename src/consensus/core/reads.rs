@@ -65,10 +65,12 @@ impl Core {
 
     /// Handles a follower's read-index query on the leader.
     ///
-    /// The response normally waits until the leader has confirmed its leadership with a query of
-    /// its own. It is sent at once if the leader knows the commit index, and forms a majority with
-    /// this follower alone. That is safe because a newer leader would need a vote from one of the
-    /// two, and the query shows that the follower is still in this term.
+    /// The leader normally confirms its leadership with a quorum before it responds. It responds at
+    /// once if both of these hold:
+    ///
+    /// - It has committed an entry of its own term, so its commit index is up to date.
+    /// - It forms a majority together with this follower. A newer leader would need a vote from one
+    ///   of the two, and the query shows that the follower is still in this term.
     pub(super) fn take_query(&mut self, from: MemberId, message: &mut RaftMessage) {
         // Drop a query meant for another leader or term. The sender retries once it knows the new leader.
         if !self.leads() || message.term != self.term() {

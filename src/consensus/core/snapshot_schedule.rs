@@ -15,8 +15,8 @@ use crate::wal::SnapshotMeta;
 /// after a snapshot.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 
-/// The factor by which the log must outgrow the last snapshot before a periodic snapshot is taken.
-/// Once the log reaches [`LOG_BYTES_MAX`], it only has to be as large as the last snapshot.
+/// The minimum ratio of the log's size to the last snapshot's size for a periodic snapshot. Once
+/// the log reaches [`LOG_BYTES_MAX`], a ratio of 1 is enough.
 ///
 /// A higher factor means fewer snapshots, but more log to replay at a restart.
 const LOG_SIZE_FACTOR: u64 = 4;
@@ -75,8 +75,9 @@ pub(crate) struct SnapshotSchedule {
     started: Duration,
     /// The number of consecutive failed snapshots.
     failures: u32,
-    /// Whether the most recent snapshot was started because of `wanted` or `is_damaged`, rather
-    /// than on schedule. If such snapshots keep failing, a leader transfers leadership.
+    /// Whether the most recent snapshot was started out of need (the flags `wanted` or
+    /// `is_damaged`), rather than on schedule. A leader transfers leadership if needed snapshots
+    /// keep failing.
     is_needed: bool,
     /// Whether to take a snapshot even if the last one is recent. Set when a follower needs a
     /// snapshot, or to free disk space.

@@ -32,9 +32,9 @@ pub struct Work {
     pub applied: usize,
     /// The members with their current peer URLs. `None` if the list is unchanged.
     pub members: Option<Vec<Member>>,
-    /// The IDs of all removed members, so that the transport can notify them. Set only after the
-    /// removal is on disk, so that a crash cannot make this member forget a removal that it has
-    /// announced.
+    /// The IDs of all removed members, which the transport uses to tell those members of their
+    /// removal. Set only once the removal is on disk, because this member could otherwise announce
+    /// a removal and then forget it in a crash.
     pub removed_ids: Option<Vec<MemberId>>,
 }
 

@@ -264,8 +264,8 @@ impl<O: Outbox> Driver<O> {
                 removed_ids,
             } = work;
             let applying = (applied > 0).then(|| self.now().saturating_sub(now));
-            // Installing a snapshot changes the state without applying any log entries. It does set
-            // `members`, so check that too.
+            // Check `members` as well as `applied`, to detect an installed snapshot. A snapshot
+            // changes the state and sets `members`, but applies no log entries.
             let has_new_state = applied > 0 || members.is_some();
 
             if let Some(members) = members {
@@ -399,8 +399,8 @@ async fn run_others() {
 /// Collects `first` and further queued inputs, up to [`BATCH_MAX`]. Returns them with the current
 /// time.
 ///
-/// Reads the clock last, so that the time is not earlier than any input's arrival. An earlier time
-/// would make keys expire too soon, in two ways:
+/// The driver treats that time as the arrival time of all the inputs, so the clock is read last. An
+/// earlier time would make keys expire too soon, in two ways:
 ///
 /// - A write's TTL would start before the write arrived.
 /// - A heartbeat would seem older than it is, so this member's cluster clock would run ahead of the

@@ -144,7 +144,8 @@ impl Start {
         let (end, ended) = oneshot::channel();
         runtime.spawn(async move {
             let ended = match driver.run().await {
-                // Wait for the log to close, because the caller may next move the data directory or exit.
+                // Wait for the WAL to close, because the caller may next move the data directory or
+                // exit.
                 Ok(reason) => wait_for_log(closed).await.map(|()| reason),
                 failed => failed,
             };
@@ -191,7 +192,8 @@ impl Running {
         self.ended().await
     }
 
-    /// Waits until the driver ends: when the member was removed, or when it fails.
+    /// Waits until the driver exits, for example because this member was removed or the driver has
+    /// failed.
     ///
     /// # Errors
     ///

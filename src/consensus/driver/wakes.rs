@@ -15,15 +15,15 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// The number of watchers to wake in one event-loop iteration, per millisecond that the previous
-/// iteration took. A fixed number per iteration would starve watchers when heavy request traffic
-/// makes the iterations long.
+/// The minimum number of watchers to wake per event-loop iteration. Streams and long polls are
+/// counted separately.
 ///
-/// Streams and long polls are counted separately.
+/// The number is multiplied by the duration of the previous iteration in milliseconds. A fixed
+/// number would starve watchers when heavy request traffic makes the iterations long.
 const SLICE: usize = 16;
 
-/// Maximum number of watchers to wake per event-loop iteration. Long polls and streams are counted
-/// separately.
+/// Maximum number of watchers to wake per event-loop iteration. The limit applies separately to
+/// long polls and to streams.
 const SLICE_MAX: usize = 256;
 
 thread_local! {
@@ -38,7 +38,8 @@ thread_local! {
 pub(crate) enum Waiter {
     /// A request that waits for its response. It is woken at once.
     Request,
-    /// A watch that waits for one event. Long polls are woken a few at a time.
+    /// A long poll: a watch that waits for one event. Long polls are woken a few at a time, so that
+    /// requests can be served in between.
     LongPoll,
     /// A streaming watch. Streams are woken separately from long polls. If a stream had to wait
     /// behind many long polls, its event queue could overflow.

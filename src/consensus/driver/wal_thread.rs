@@ -34,9 +34,9 @@ const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 /// The idle time after which the WAL thread writes a witness: a marker that proves that the
 /// preceding records were written completely.
 ///
-/// An idle member also writes its commit index to the WAL, and that write includes a witness. With
-/// the default heartbeat interval, it happens within this delay, so the witness needs no extra
-/// sync.
+/// The delay usually saves a sync. An idle member soon writes its commit index to the WAL anyway,
+/// and that write includes a witness. With the default heartbeat interval, that write happens
+/// before the delay ends.
 const WITNESS_DELAY: Duration = Duration::from_millis(300);
 
 /// The receiver for the result of the WAL thread's final write, after the driver has ended.
@@ -44,8 +44,8 @@ pub(crate) type WalClosed = oneshot::Receiver<Result<(), StorageError>>;
 
 /// The queue of WAL writes, from the driver to the WAL thread.
 ///
-/// The channel is unbounded, but cannot grow without limit. Semaphores limit the pending proposals
-/// and peer messages, and the raft crate limits the size of uncommitted entries.
+/// An unbounded channel is safe, because its inputs are limited. Semaphores limit the pending
+/// proposals and peer messages, and the raft crate limits the size of uncommitted entries.
 pub(crate) type WalQueue = Sender<WalWrite>;
 
 /// Starts the WAL thread. It runs until the driver drops the queue, or until it reports [`DriverInput::DiskFailed`]. Writes
@@ -77,7 +77,8 @@ where
     thread::Builder::new()
         .name("wal".to_owned())
         .spawn(move || {
-            // Ignore send errors, because either receiver may be gone during shutdown.
+            // Ignore send errors, because the receivers of `close` and `inputs` may be gone during
+            // shutdown.
             match run(&mut wal, &receiver, &inputs, &mut meter) {
                 Ok(()) => drop(close.send(write_witness(&mut wal))),
                 Err(error) => drop(inputs.send(DriverInput::DiskFailed(error))),

@@ -1,8 +1,9 @@
-//! Linearizable reads, using Raft's ReadIndex.
+//! Linearizable reads, using Raft's ReadIndex: a member asks the leader for its commit index, and
+//! serves the read after applying the log up to that index.
 //!
-//! Reads that arrive together share one query to the leader, and several queries may be in flight.
-//! A response carries the unique ID (the context) of its query. Unless that query has timed out,
-//! the response confirms its reads and those of all earlier queries, but no later reads.
+//! Reads that arrive together share one query, and several queries may be in flight. Each query has
+//! a unique ID (the context), which the response echoes. A response is valid for its own query and
+//! all earlier queries, but not for later queries. It is ignored if its query has timed out.
 //!
 //! The leader batches its followers' queries with its own reads, and confirms them all with one
 //! round of heartbeats.
@@ -91,11 +92,11 @@ impl PendingReads {
         });
     }
 
-    /// Queues a follower's read-index query on the leader. The leader's own next query then answers
-    /// all queued queries with one quorum check.
+    /// Queues a read-index query that this leader has received from `follower`. The leader answers
+    /// all queued queries together, once a quorum has next confirmed its leadership.
     ///
-    /// `Core::hold_writes` passes the leader's own id as `follower`, to get a quorum check for the
-    /// writes that it delays.
+    /// `follower` can also be the leader's own id: `Core::hold_writes` uses this to delay writes
+    /// until that confirmation.
     pub(crate) fn add_query(&mut self, follower: MemberId, context: Bytes) {
         self.waiting_followers.insert(follower, context);
     }

@@ -43,8 +43,9 @@ impl PendingReadies {
         writes.next().map(|ready| ready.number)
     }
 
-    /// Removes the leading `Ready` batches that no longer wait for the disk: those up to `number`,
-    /// which are now synced, and those with nothing to write. Pass 0 if nothing new was synced.
+    /// Removes `Ready` batches from the front of the queue, until one still waits for the disk.
+    /// `number` is the last batch that was synced, or 0 if nothing new was synced. A batch with
+    /// nothing to write needs no sync.
     ///
     /// Returns the number of the last removed batch, and the messages that may now be sent. Returns
     /// `None` if nothing was removed.

@@ -77,7 +77,6 @@ impl Subscriptions {
         }
     }
 
-    /// Delivers events to the watches that they match.
     pub(crate) fn deliver(&mut self, events: impl Iterator<Item = Arc<Event>>) {
         let mut deliveries = Vec::new();
         batch_wakeups(Waiter::Stream, || {

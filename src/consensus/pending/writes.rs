@@ -18,7 +18,6 @@ use crate::store::CommandId;
 /// `min(max(FORWARD_RETRY, 10 * heartbeat), request_timeout / 5)`.
 const FORWARD_RETRY: Duration = Duration::from_secs(1);
 
-/// The writes that were submitted at this member and are still waiting for their result.
 pub(crate) struct PendingWrites {
     member: MemberId,
     timeout: Duration,
@@ -103,7 +102,8 @@ impl PendingWrites {
             .collect()
     }
 
-    /// Resets these writes to unsent, after the attempt to propose them has failed.
+    /// Marks the writes `ids` as unsent after proposing them has failed, so that `take_retries`
+    /// returns them.
     pub(crate) fn mark_unsent(&mut self, ids: impl IntoIterator<Item = CommandId>) {
         for id in ids {
             if id.member == self.member
@@ -125,7 +125,10 @@ impl PendingWrites {
             .map(|pending| pending.write.responder)
     }
 
-    /// Refuses the writes that timed out. Returns their number.
+    /// Refuses the writes that have timed out, and returns how many were refused.
+    ///
+    /// A write that may still be applied stays pending if it has an `overdue` channel. The timeout
+    /// is then only reported on that channel.
     pub(crate) fn expire(&mut self, now: Duration, disk: DiskStatus) -> u64 {
         let mut expired = 0;
         let is_refused = |_: &u64, pending: &mut PendingWrite| {

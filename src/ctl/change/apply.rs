@@ -115,8 +115,8 @@ async fn apply(
         None => return Ok(()),
     };
 
-    // Limit the time for this last check for warnings, because the cluster may have stopped
-    // responding while the command waited for the hosts.
+    // Print any template warnings that have appeared since the change was applied. Use a timeout,
+    // because the cluster may have stopped responding while this command waited for the hosts.
     let _ = timeout(RESPONSE_TIMEOUT, warnings.print_new(session, wanted)).await;
     result
 }

@@ -80,9 +80,9 @@ impl LoadedKeys<'_> {
         session: &Session,
         report: &mut ChangeReport,
     ) -> Result<(PlannedChange, ChangedHooks), Exit> {
-        // Make `compare` the first request, although it may have to be repeated once
-        // `hook_prefixes` is known. It retries during a leader election, and gives the clearest
-        // error message if the cluster refuses the change.
+        // Call `compare` before any other request, because it retries during a leader election, and
+        // gives the clearest error if the cluster refuses the change. If the keys file turns out to
+        // define hooks, `compare` is repeated below with `hook_prefixes` set.
         let mut plan = self
             .compare(session)
             .await

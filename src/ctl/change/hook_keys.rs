@@ -80,9 +80,10 @@ impl HookGroups {
                 continue;
             };
 
-            // Fail on the invalid hook only if an affected host is authenticated and may read the
-            // hook's prefix (`is_trusted`). In other cases, just warn. Anyone could falsely report
-            // loading hooks from a prefix, to get writes to it rejected as invalid hooks.
+            // Reject the change only if the invalid hook affects a trusted host, and otherwise just
+            // warn. A host is trusted if it is authenticated and may read the hook's prefix.
+            // Without this rule, anyone could block changes to a prefix by claiming to load hooks
+            // from it.
             let error = to_line(&format!("{}: {error}", change.key));
             let affects_trusted_host = change
                 .hosts
@@ -144,9 +145,8 @@ impl HookGroups {
         })
     }
 
-    /// Checks whether the change gives any host two hooks with the same name. Fails if that host is
-    /// trusted (authenticated). For any other host, only warns, so that an untrusted report cannot
-    /// block the change.
+    /// Fails if the change would give a trusted (authenticated) host two hooks with the same name.
+    /// For an untrusted host it only warns, so that a forged host report cannot block the change.
     fn check_name(&self, change: &HookChange<'_>, wanted: &WantedKeys) -> Result<(), String> {
         if change.diff.after.is_none() {
             return Ok(());
@@ -190,8 +190,9 @@ impl HookGroups {
 }
 
 impl HookChange<'_> {
-    /// Adds this hook to `changed`, replacing its old definition on each affected host. Fails if the new definition
-    /// is invalid.
+    /// Records this hook's change in `changed`: marks the old definition as replaced on each
+    /// affected host, and adds the new definition's template settings, if any. Fails if the new
+    /// definition is invalid.
     fn add_to(
         &self,
         changed: &mut ChangedHooks,

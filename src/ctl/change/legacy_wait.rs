@@ -6,8 +6,8 @@ use crate::ctl::Exit;
 use crate::ctl::rollout::{AwaitedRollouts, WaitDeadline, WaitOutcome};
 use crate::fleet::history::{PlannedChange, UndoRequest};
 
-/// Waits for the rollouts. With `--undo-on-failure`, a halt undoes the change, provided that the
-/// halted rollout watches one of the changed keys.
+/// Waits for the rollouts. With `--undo-on-failure`, undoes the change if a rollout that watches
+/// one of the changed keys is halted.
 pub(super) async fn run(
     wait: &mut ChangeWait<'_>,
     rollouts: &AwaitedRollouts,
@@ -66,9 +66,9 @@ async fn undo_halted(
 ) -> Result<(), String> {
     let request = UndoRequest {
         id,
-        // Force the undo, because the cluster normally refuses one that removes all keys of a
-        // prefix. That is safe here: the undone change added those keys, and the hosts that never
-        // applied it are still running without them.
+        // Set `force`, because the cluster normally refuses an undo that removes all keys of a
+        // prefix. Removing them is safe here: change `id` added those keys, and the hosts that
+        // never applied the change are still running without them.
         force: true,
         message: "the rollout halted".to_owned(),
     };

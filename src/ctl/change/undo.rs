@@ -14,9 +14,9 @@ use crate::ctl::{Exit, GlobalOptions};
 use crate::fleet::history::{HistoryQuery, KeyDiff, UndoRequest};
 use crate::keys_file::list_parents;
 
-/// The maximum number of changed keys that `undo --wait` looks up individually, to find the hooks
-/// that it must wait for. For a larger change, it looks up the prefixes under which the change
-/// history tracks those keys.
+/// The maximum number of changed keys for which `undo --wait` looks up the watching hooks key by
+/// key. For a larger change, it looks up the hooks by prefix, using the prefixes that the change
+/// history tracks.
 const AWAITED_KEYS_MAX: usize = 16;
 
 #[derive(Parser)]

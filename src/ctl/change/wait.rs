@@ -25,7 +25,6 @@ use crate::fleet::rollout::{
 pub(super) const NO_CHANGE: &str =
     "this run changed no key; etcdctl history lists the earlier changes";
 
-/// The hooks or rollouts that `--wait` waits for.
 pub(super) enum Awaited {
     Hooks(AwaitedHooks),
     /// Only the hooks that set `rollout`. Used below cluster version 6, which does not track the

@@ -23,11 +23,11 @@ pub(super) struct UnconfirmedWithdrawal {
 }
 
 impl UnconfirmedWithdrawal {
-    /// Checks whether a drain must still wait for hooks, such as a load balancer's, to apply the
-    /// removal of the key of `service`. Returns `None` if not.
+    /// Checks whether hooks, such as a load balancer's, have applied the removal of the drained
+    /// service's key. Returns `None` if there is nothing left to wait for.
     ///
-    /// `index` is the store index that those hooks must reach: one at which the key was already
-    /// gone. It is `None` if the key remains because another host announces it too.
+    /// `index` is a store index at which the key was already gone, so the hooks must reach that
+    /// index. It is `None` if the key remains because another host announces it too.
     pub(super) async fn find(
         client: &Client,
         view: &View,
@@ -67,9 +67,9 @@ impl UnconfirmedWithdrawal {
         }))
     }
 
-    /// Returns whether further waiting is useless, because every hook that has yet to apply the
-    /// key's removal is failing. Checking `follower` is enough: it names a failing hook only if
-    /// there is no other hook to wait for.
+    /// Returns whether all hooks that have yet to apply the removal of the service's key are
+    /// failing, which makes further waiting useless. `self.follower` names a failing hook only in
+    /// that case.
     pub(super) fn is_stuck(&self) -> bool {
         self.follower
             .as_ref()

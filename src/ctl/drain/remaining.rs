@@ -40,9 +40,9 @@ const STILL_SET: &str = "still set; it expires unless a process renews it";
 pub(super) struct DrainRemainder {
     /// The service keys from the host's report that are still announced.
     pub(super) keys: BTreeMap<String, String>,
-    /// The locks that the host still holds, and its unreported service keys. An unreported key is
-    /// an expiring key that mentions the host's name or address, but is missing from the host's
-    /// status report.
+    /// The locks that the host still holds, and the service keys that seem to belong to the host
+    /// but are missing from its status report. A key seems to belong to the host if it can expire
+    /// and mentions the host's name or address.
     pub(super) others: BTreeMap<String, String>,
     /// Whether the host is sending status reports. If it is not, it may be unaware of the drain.
     pub(super) is_reporting: bool,
@@ -62,9 +62,11 @@ enum KeyState {
 pub(super) struct WithdrawalWatch<'a> {
     client: &'a Client,
     name: &'a str,
-    /// The paths that the next poll searches for the host's service and lock keys, which the host's
-    /// report may not list. The first poll searches whole directories, and later polls only the
-    /// keys that were found. `None` before the first poll.
+    /// The paths in which the next poll looks for the host's service and lock keys. This search
+    /// finds keys that are missing from the host's status report.
+    ///
+    /// `None` before the first poll, which searches whole directories. Afterwards, holds only the
+    /// keys that the last poll found.
     search_paths: Option<BTreeSet<String>>,
     /// The longest stop delay of the host's services: the time that load balancers get to notice
     /// that a service's key is gone.

@@ -131,7 +131,8 @@ async fn render_each(
     skipped
 }
 
-/// Prints likely type errors in a hook's templates. This is the fallback when its keys cannot be read for rendering.
+/// Prints likely type errors in a hook's templates. Used when the templates cannot be rendered
+/// because the hook's keys cannot be read.
 fn print_guesses(plan: &StatePlan) {
     for guess in guess_type_mistakes(plan) {
         print_line(Some(&plan.name), &format!("note: {guess}"));

@@ -89,8 +89,8 @@ pub(crate) async fn check_template_keys(
 }
 
 impl ShownWarnings {
-    /// Prints the warnings that hosts have reported and that were not printed yet.
-    /// A template in a local file can be checked only by its host, so its warnings arrive after the change is applied.
+    /// Prints any new template warnings that hosts have reported. Call this after the change is
+    /// applied, because a template in a host's local file can be checked only by that host.
     pub(crate) async fn print_new(mut self, session: &Session, wanted: &WantedKeys) {
         // Ignore errors, because a failure to fetch warnings must not change the exit status.
         let mut review = Review::new(&session.client, &[], session.hides_values());

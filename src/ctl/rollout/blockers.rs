@@ -41,7 +41,6 @@ pub(crate) fn list_waiting_hooks(rollout: &ListedRollout) -> Vec<Waiters<'_>> {
     groups
 }
 
-/// Lists the hosts that are waiting to reboot, with one entry per host.
 pub(crate) fn list_waiting_reboots(overview: &Overview) -> Vec<Waiters<'_>> {
     let waiters = overview.reboots.iter().filter_map(|reboot| {
         Some(Waiters {

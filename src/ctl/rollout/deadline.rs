@@ -17,15 +17,15 @@ use crate::fleet::rollout::{HookResult, HookStage, Overview, Phase};
 /// The limit does not apply while a reachable host is applying a change.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
 
-/// The time without progress after which `etcdctl` stops assuming that a hook is alive, if the hook
-/// holds a turn but has no status report. Applies only without `--timeout`.
+/// How long `etcdctl` waits without seeing progress while a turn is held by a hook that has no
+/// status report, and so may be dead. Applies only without `--timeout`.
 ///
 /// The limit exceeds the sum of a turn's default timeouts, so that a slow hook is not mistaken for
 /// a dead hook.
 const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// The remaining time below which the wait's deadline is extended, if a turn is still running.
-/// Extending this early keeps a short cluster outage from ending the wait.
+/// How long before its deadline `etcdctl` extends the wait for a rollout, if a turn is still
+/// running. This margin keeps a short cluster outage from preventing the extension.
 const EXTENSION: Duration = Duration::from_secs(60);
 
 /// The maximum time for one poll request, after which it is retried at another member.
@@ -33,7 +33,8 @@ const ATTEMPT_LIMIT: Duration = Duration::from_secs(20);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// The deadline for waiting on a rollout. It is fixed with `--timeout`, and otherwise extended whenever hosts make progress.
+/// The deadline for waiting on a rollout. `--timeout` sets a fixed deadline. Without that option,
+/// the deadline is extended whenever hosts make progress.
 pub(crate) struct WaitDeadline {
     timeout: Option<Duration>,
     last_progress: Instant,

@@ -73,13 +73,15 @@ impl FollowedChange {
         }
     }
 
-    /// Returns whether the cluster has yet to confirm which hooks and hosts have seen the change.
-    /// If so, the caller waits for at least `CONFIRMATION_MIN`, even with a shorter `--timeout`.
-    /// There are two cases:
+    /// Returns whether it is too early to know which hooks the change affects. That is so in two
+    /// cases:
     ///
     /// - The leader lists no hooks for the change yet.
     /// - A host was asked to reread its keys, and has not confirmed doing so. Drained hosts are
     ///   ignored.
+    ///
+    /// The caller then keeps waiting until `CONFIRMATION_MIN` has passed, even with a shorter
+    /// `--timeout`.
     pub(super) fn awaits_confirmation(&self) -> bool {
         let is_unconfirmed = |rollout: &ListedRollout| {
             rollout
@@ -153,7 +155,8 @@ impl FollowedChange {
         let hooks = &self.progress.hooks;
         let mut rollouts = self.overview.rollouts.clone();
 
-        // Put back the halt that the automatic undo has cleared, because scripts read the cause of a failure from `halt`.
+        // An automatic undo ends the rollout's halt. Show that halt in the JSON output anyway,
+        // because scripts read the cause of a failure from `halt`.
         if self.is_undone_by_cluster() {
             for rollout in &mut rollouts {
                 let mut rollout_hooks = hooks.iter().filter(|hook| hook.group == rollout.group);
@@ -332,9 +335,9 @@ impl FollowedChange {
             is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
         };
 
-        // Choose the oldest index for which to show a failure's details. Normally there is no
-        // limit, because a hook may have been failing before this change. If the change is
-        // suspected of causing the failures, or was superseded, start at the change's own index.
+        // Details are shown only for failures from store index `min_index` on. Normally use 0,
+        // because a hook may have been failing before this change. Use the change's own index if
+        // the change is suspected of causing the failures, or was superseded.
         let mut min_index = 0;
         if self.is_suspect() || self.is_superseded() {
             min_index = read_change(session, self.id)

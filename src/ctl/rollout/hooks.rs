@@ -1,4 +1,5 @@
-//! Formats the status of state hooks, which the coordinator reports from cluster version 6 on.
+//! Formats the status of state hooks. The cluster reports that status only at cluster version 6 and
+//! later.
 
 use std::collections::BTreeSet;
 
@@ -114,8 +115,8 @@ pub(super) fn list_unregistered<'a>(
         .collect()
 }
 
-/// Lists the names of the hosts that have a hook whose stage satisfies `is_selected`, sorted and
-/// without duplicates.
+/// Returns the sorted, unique names of the hosts on which some hook's stage satisfies
+/// `is_selected`.
 pub(super) fn list_hosts_at(
     hooks: &[HookResult],
     is_selected: impl Fn(HookStage) -> bool,

@@ -50,8 +50,8 @@ pub(crate) struct WaitReport {
     /// The hosts that have stopped reporting. Fetched only if the wait has failed.
     silent: SilentHosts,
     failure: Option<String>,
-    /// The cause of each halt, without advice on how to end it. Such advice would be out of date
-    /// once the change is undone.
+    /// The cause of each halt, for display after the change has been undone. It omits the usual
+    /// advice on ending the halt, which would be out of date by then.
     pub(crate) causes: Vec<String>,
 }
 
@@ -307,8 +307,8 @@ impl WaitReport {
         format!("{name}: {notes}{}", reason.unwrap_or_default())
     }
 
-    /// Returns whether `host` was idle, but did not answer the request to reread its keys before
-    /// the wait timed out. If so, its reported phase may be stale.
+    /// Returns whether the wait timed out before the idle host `host` confirmed that it had reread
+    /// its keys, as `etcdctl` asks each host to do. If so, the host's reported phase may be stale.
     fn is_unresponsive(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         self.outcome == WaitOutcome::TimedOut
             && !host.has_turn

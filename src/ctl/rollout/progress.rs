@@ -126,10 +126,10 @@ pub(super) fn list_steps<'a>(
     steps
 }
 
-/// Returns a host's status line.
+/// Returns a host's status line while `etcdctl` waits for a rollout.
 ///
-/// This command asks hosts to reread their keys. Until an idle host confirms that it has done so,
-/// the line just says "waiting", because the host's recorded state may belong to an earlier change.
+/// A host's recorded state may belong to an earlier change, so `etcdctl` asks the hosts to reread
+/// their keys. An idle host is shown as "waiting" until it confirms that it has done so.
 fn find_step<'a>(
     targets: &WaitTargets,
     rollout: &'a ListedRollout,

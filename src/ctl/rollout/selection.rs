@@ -71,7 +71,8 @@ impl RolloutSelection {
         }
     }
 
-    /// Keeps only the selected rollouts. Fails if a named key matches no rollout, so that a typo does not look like success.
+    /// Keeps only the selected rollouts. Fails if the user named a key that matches no rollout,
+    /// because the key is probably mistyped.
     pub(super) fn filter(&self, mut overview: Overview) -> Result<Overview, Exit> {
         overview
             .rollouts

@@ -10,7 +10,8 @@ use crate::ctl::terminal::diff::to_safe_line;
 use crate::fleet::history::{HistoryEntry, HistoryQuery};
 use crate::fleet::rollout::{ListedHalt, ListedRollout, Suspect};
 
-/// The timeout for history lookups. After it, the failure message omits the details of the change.
+/// The timeout for looking up the change that may have caused a failure. On a timeout, the failure
+/// message omits the details of that change.
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of keys listed in the summary of a change.

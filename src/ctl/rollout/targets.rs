@@ -38,11 +38,9 @@ pub(super) struct WaitTargets {
     /// The index of the last recorded change to each set of watched keys. A host that has applied
     /// this index counts as up to date.
     ///
-    /// This is a fallback, used only if neither of the usual checks is possible:
-    ///
-    /// - The host cannot be asked for a confirmation, because its release is too old.
-    /// - The digest of the host's keys cannot be compared, because the user lacks permission to see
-    ///   it.
+    /// Normally a host confirms on request that it is up to date, or the digest of its keys shows
+    /// it. This index is the fallback if the host's release is too old to confirm, and the digest
+    /// is also hidden from the user.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
     /// The progress of each awaited hook, as reported by the cluster. Empty below cluster version
@@ -105,14 +103,15 @@ impl WaitTargets {
         Ok(())
     }
 
-    /// Looks up in the change history the index of the last change to each host's keys. The command
-    /// then waits for the host to reach that index. Call this after [`WaitTargets::read`].
+    /// Finds the index of the last change to each host's keys, so that `etcdctl` can wait for the
+    /// host to apply that index. Call this after [`WaitTargets::read`].
     ///
-    /// This is a fallback, which works only for keys that the history tracks. It is used if both
-    /// usual ways to tell that a host is up to date are unavailable:
+    /// This works only for keys that the change history tracks, and is a fallback. It is used if
+    /// both of these hold:
     ///
-    /// - The host cannot confirm it on request, because its release is too old (`lacks_rule`).
-    /// - The digest of the host's keys cannot be compared, because it is hidden from the user.
+    /// - The host's release is too old to confirm on request that the host is up to date
+    ///   (`lacks_rule`).
+    /// - The digest of the host's keys, which would also show that, is hidden from the user.
     pub(super) async fn read_changes(&mut self, session: &Session, overview: &Overview) {
         for rollout in &overview.rollouts {
             for host in &rollout.hosts {
@@ -138,8 +137,8 @@ impl WaitTargets {
         }
     }
 
-    /// Lists the rollouts whose hosts have not yet been asked, during this wait, to confirm that
-    /// they are up to date. Empty below cluster version 5.
+    /// Lists the rollouts in which this command has yet to ask the hosts whether they are up to
+    /// date. Returns an empty list below cluster version 5, which does not support that request.
     pub(super) fn list_unprobed(&self, overview: &Overview) -> Vec<Group> {
         let groups = overview.rollouts.iter().map(|rollout| &rollout.group);
         let is_due =
@@ -248,7 +247,8 @@ impl WaitTargets {
         !self.has_passed(rollout, host) && !host.is_drained && !self.is_left_out(rollout, host)
     }
 
-    /// Returns whether a host reports that it cannot start applying the keys, for example because its `verify` fails.
+    /// Returns whether a host reports that it cannot start applying the keys, for example because
+    /// its `verify` fails even before the change.
     pub(super) fn is_unable(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         let cannot_begin = host.phase == Phase::Waiting && host.reason.is_some();
         self.first.has_coordinator && cannot_begin && !self.is_unconfirmed(rollout, host)
@@ -275,8 +275,9 @@ impl WaitTargets {
             return is_final && is_settled(host) && self.has_applied(rollout, host);
         }
 
-        // A host that is queued for another attempt is not left behind. Check this separately,
-        // because `set_aside`, which marks the host as skipped, stays set while the host is queued.
+        // `set_aside` means that the rollout has skipped the host after a failure. It stays set
+        // even when the host is queued for another attempt, so check for that case separately. A
+        // queued host is not left behind.
         let is_queued = host.waits_for.is_some() && !awaits_retry(host);
         let has_failed_earlier = self
             .find_state(rollout, host)
@@ -311,8 +312,8 @@ impl WaitTargets {
         }
     }
 
-    /// Returns whether `host` has yet to confirm that it has reread its keys and hook file. Always
-    /// false for a host that is drained or cannot send this confirmation.
+    /// Returns whether etcdctl is still waiting for `host` to confirm that it has reread its keys
+    /// and hook file. etcdctl waits only if the host supports this confirmation and is not drained.
     pub(super) fn is_unconfirmed(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         self.can_confirm(host)
             && !host.is_drained
@@ -375,9 +376,9 @@ impl WaitTargets {
             return Ok(None);
         };
 
-        // `host` reports a different digest of the keys than this command expects, which suggests
-        // that the keys have changed. Reread them to confirm. The digest also differs if the host
-        // watches other keys, or if it is hidden from this user.
+        // `host` does not report the expected digest of the keys, so the keys may have changed.
+        // Reread them to confirm, because a mismatch has other possible causes: the host may watch
+        // other keys, or this user may lack permission to see the digest.
         let (_, current_digest) = read_keys(client, &self.list_subjects(rollout, host)).await?;
         let has_changed = self
             .find_state(rollout, host)
@@ -434,12 +435,12 @@ impl WaitTargets {
         if host.lacks_rule { *index } else { None }
     }
 
-    /// Lists the watched keys that this command must wait for `host` to apply. Normally, these are
+    /// Lists the keys that `host` must apply before this command stops waiting. Normally, these are
     /// all the keys that the host's hook watches.
     ///
-    /// If the user lacks permission to read some of them, lists only those at or below
-    /// `self.prefixes`, the prefixes that the user has named. An empty `state` digest on any host
-    /// indicates this case.
+    /// If the user may not read all of them, the cluster redacts the hosts' `state` digests. In
+    /// that case, lists only the keys at or below `self.prefixes`, the prefixes that the user has
+    /// named.
     fn list_subjects(&self, rollout: &ListedRollout, host: &ListedHost) -> Vec<Subject> {
         let group = &rollout.group;
         let others = rollout

@@ -62,7 +62,6 @@ pub(crate) enum StopCause {
 pub(crate) struct PendingFollower {
     pub(crate) host: String,
     pub(crate) hook: String,
-    /// Whether the hook is currently unable to apply changes.
     pub(crate) is_failing: bool,
 }
 
@@ -89,7 +88,7 @@ pub(crate) struct FollowerFacts {
 pub(crate) struct FollowerQuery {
     pub(crate) api: Api,
     pub(crate) key: String,
-    /// An index or revision at or after the change of `key` that the hooks must apply.
+    /// The index or revision at which `key` was changed, or a later one.
     pub(crate) index: u64,
 }
 

@@ -16,7 +16,8 @@ use super::table::{HOSTS_MAX, RETENTION, SILENCE};
 /// requests that concern their own host.
 pub(crate) const INSTANCE_HEADER: &str = "x-oxetcd-instance";
 
-/// How long after a daemon restart the old process's in-flight requests may still arrive.
+/// The time for which requests from a daemon's old process may still be in flight after the daemon
+/// has restarted.
 const LATENCY: Duration = Duration::from_secs(1);
 
 /// The maximum number of daemon processes that are remembered per host. At the limit, the least
@@ -30,18 +31,18 @@ pub(crate) struct Instance {
     pub(crate) uptime: Duration,
 }
 
-/// The time at which this member last heard from each daemon process, by host name and by the
-/// process's random id. It is used to tell a restarted host from a cloned one. Once [`HOSTS_MAX`]
-/// hosts are tracked, adding a host evicts another.
+/// The time at which this member last heard from each daemon process, indexed by host name and then
+/// by the process's random id. The times are used to tell a restarted host from a cloned one.
+///
+/// Holds at most [`HOSTS_MAX`] hosts. At that limit, adding a host evicts another.
 #[derive(Default)]
 pub(crate) struct Sightings(BTreeMap<String, BTreeMap<u64, Sighting>>);
 
 #[derive(Clone, Copy)]
 enum Sighting {
     Heard(Instant),
-    /// This member has never heard from the daemon process, or has forgotten it. Holds the time at
-    /// which `has_ended` was first called for the process. `has_ended` measures the process's
-    /// silence from that time.
+    /// The time at which `has_ended` was first called for a daemon process that this member has no
+    /// record of. The process's silence is measured from this time.
     Missed(Instant),
 }
 
@@ -97,11 +98,9 @@ impl Sightings {
         }
     }
 
-    /// Returns whether the old daemon process `id` of `host` can be presumed to have exited.
-    /// `uptime` is the age of the host's new daemon process.
-    ///
-    /// The old process must have been silent for at least [`SILENCE`], and must not have been heard
-    /// from since about the time that the new one started.
+    /// Returns whether the old daemon process `id` of `host` can be presumed to have exited. That
+    /// requires it to have been silent for at least [`SILENCE`], and ever since the host's new
+    /// daemon process started, about `uptime` ago.
     pub(crate) fn has_ended(
         &mut self,
         host: &str,

@@ -96,7 +96,6 @@ const DETAIL_BYTES_MAX: usize = 400;
 /// The maximum number of refused hosts in a report. At the limit, the oldest refusal is evicted.
 const REFUSED_MAX: usize = 16;
 
-/// The severity of a status in a host's report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Level {

@@ -11,8 +11,8 @@ use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, clean, format_time};
 /// files.
 const NOTICES_MAX: usize = 8;
 
-/// The age, in seconds, after which another program's edit of a rendered file is no longer
-/// reported. An edit that the hook has not reverted is reported at any age.
+/// The time, in seconds, for which a hook warns that another program has edited a rendered file. If
+/// the hook has not restored the file, the warning stays beyond this time.
 const DRIFT_WARNS_FOR: i64 = 24 * 3600;
 
 /// The informational warnings of one hook. They never contain key values, and do not affect any command's exit status.

@@ -13,9 +13,8 @@ use super::{
 };
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The time for which a newly started daemon marks its report as `is_starting`, because local
-/// processes may not have sent their statuses yet. It allows for `etcd-report.timer`, which can
-/// take 35 s to fire.
+/// The time for which a newly started daemon marks its report as `is_starting`, while local
+/// processes send their statuses. The statuses from `etcd-report.timer` can take 35 s to arrive.
 const STARTING_FOR: Duration = Duration::from_secs(60);
 
 /// The version of the on-disk format of [`Summary`].
@@ -34,8 +33,8 @@ struct ReporterState {
     /// The base from which each report is built. Its item lists are empty.
     report: Report,
     statuses: Statuses,
-    /// The statuses that the daemon saved before it restarted. During startup, they are reported
-    /// for local processes that have not resent their status yet.
+    /// The statuses that the daemon saved before it restarted. During startup, the saved status of
+    /// a local process, such as an announcer, is reported until that process sends a new one.
     earlier: Items,
     /// When and why this member last refused another host's report.
     refusal: Option<(Instant, String)>,
@@ -154,9 +153,9 @@ impl Reporter {
         report
     }
 
-    /// Loads the statuses that the daemon saved before it restarted. While the daemon is starting,
-    /// they stand in for statuses that have not arrived yet, and have the state "unknown". Does
-    /// nothing if `json` has an unsupported format.
+    /// Loads the statuses that the daemon saved before it restarted. During startup, a hook or
+    /// service that has not sent a new status yet is then reported as "unknown", instead of being
+    /// omitted. Does nothing if `json` has an unsupported format.
     pub(crate) fn restore(&self, json: &[u8]) {
         if let Ok(Summary {
             format: FORMAT,

@@ -249,7 +249,7 @@ impl Table {
     /// name if its full report must be fetched.
     ///
     /// `asked` is the time at which this member requested the entry. The report's timestamp is
-    /// computed as `asked` minus its age, so that network delay never makes the report look newer
+    /// computed as `asked - shared.age`, so that network delay never makes the report look newer
     /// than it is.
     pub(crate) fn merge(&mut self, shared: SharedEntry, asked: Instant) -> Option<String> {
         if !is_valid_name(&shared.name) {
@@ -264,10 +264,10 @@ impl Table {
         let contested = shared.contested.and_then(to_time);
 
         if let Some(local) = self.entries.get_mut(&shared.name) {
-            // Detect a cloned host: this member's entry (`local`) and the other member's (`shared`)
-            // come from two daemons with the same name. Different start times could also mean a
-            // restart, so require that the daemon of `local` reported both before and after that of
-            // `shared`.
+            // Detect a cloned host: two daemons that report under the same name. The sign is that
+            // this member's entry (`local`) and the other member's (`shared`) have different daemon
+            // start times. To rule out a restart, also require that the `local` daemon reported
+            // both before and after the `shared` daemon.
             let is_copy = shared
                 .started
                 .is_some_and(|other| Some(other) != local.started())
@@ -293,9 +293,8 @@ impl Table {
             return Some(shared.name);
         }
 
-        // If the table is full, ignore the error and drop the report. The report was relayed by
-        // another member, and only the member that receives a report directly returns that error to
-        // the host.
+        // If the table is full, drop the report silently. Another member relayed the report, so
+        // there is no request from the host to answer with an error.
         let report = shared.digest.zip(shared.report);
         let _ = self.insert(shared.name, heard, contested, report, shared.is_proven);
         None

@@ -23,8 +23,8 @@ const EXPIRY_WARNING: i64 = 30 * DAY;
 /// The remaining lifetime below which a certificate is reported as a problem, in seconds.
 const EXPIRY_PROBLEM: i64 = 7 * DAY;
 
-/// The maximum length of the detail text for a rollout or a reboot. It leaves room for a reason and
-/// a complete suggested command.
+/// The maximum length of the text that explains the state of a rollout or a reboot. It is long
+/// enough for a reason and the command that the operator is advised to run.
 const RECORD_DETAIL_BYTES_MAX: usize = 2000;
 
 /// The status of all hosts in the fleet, as collected by one member.
@@ -289,8 +289,8 @@ impl Host {
         let (level, check, what) = if host.role == super::Role::Standby {
             (Level::Problem, Check::Name, "the standby")
         } else {
-            // Only warn, because a refused enrolment need not be a fault. Anyone who can reach the
-            // port can cause one, and a reinstalled worker is routinely refused for a minute.
+            // Only warn, because a refused enrolment can be harmless. Anyone who can reach the port
+            // can cause a refusal, and a reinstalled worker is routinely refused for a minute.
             (Level::Warning, Check::Enrolment, "the enrolment of")
         };
 
@@ -501,7 +501,8 @@ fn rate_participant(rollout: &ListedRollout, host: &ListedHost) -> (&'static str
     }
 }
 
-/// Returns the reasons for the state of a host in a rollout, with advice if an operator must act.
+/// Explains a host's state in a rollout, such as why it has failed or is waiting. Adds advice if an
+/// operator must act.
 fn explain_participant(rollout: &ListedRollout, host: &ListedHost) -> String {
     let mut details = Vec::from_iter(host.reason.clone());
     if host.has_turn {

@@ -85,7 +85,9 @@ pub(crate) fn matches_service_name(name: &str, key: &str, unit: Option<&str>) ->
     is_below_name || unit.map(without_suffix) == Some(name)
 }
 
-/// Normalizes announced keys for storage: strips `v3:` and empty segments, then sorts, deduplicates and caps the list.
+/// Normalizes announced keys for storage, by stripping `v3:` and empty path segments. Returns at
+/// most `KEYS_MAX` keys, sorted and without duplicates. Drops keys that are too long or contain
+/// control characters.
 pub(crate) fn to_service_keys(keys: &[&[String]]) -> Vec<String> {
     let is_valid = |key: &&String| key.len() <= 255 && !key.contains(char::is_control);
     let valid = keys.iter().copied().flatten().filter(is_valid);

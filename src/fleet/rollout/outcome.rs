@@ -153,8 +153,7 @@ pub(crate) struct ChangeProgress {
     pub(crate) lacks_reports: bool,
 }
 
-/// The most recent change to the keys that a rollout watches, with its outcome, as the API reports
-/// it.
+/// The API's summary of the most recent change to a rollout's keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ListedChange {

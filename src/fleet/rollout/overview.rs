@@ -73,7 +73,8 @@ pub(crate) struct ListedRollout {
     #[serde(flatten)]
     pub(crate) group: Group,
     pub(crate) at_once: u32,
-    /// The active halt. It moves to `ended_halt` once the failed values are changed.
+    /// The active halt. It moves to `ended_halt` once a key change replaces the values that caused
+    /// the failure.
     pub(crate) halt: Option<ListedHalt>,
     /// The last halt that was ended by a change to the keys.
     pub(crate) ended_halt: Option<ListedHalt>,
@@ -81,8 +82,9 @@ pub(crate) struct ListedRollout {
     /// The union of the keys that the participating hooks watch.
     #[serde(default)]
     pub(crate) keys: Vec<String>,
-    /// The revision of the rollout and drain records at which hosts were last asked to reread their
-    /// hook files and keys.
+    /// The ID of the latest request for hosts to reread their hook files and keys, as sent by
+    /// `etcdctl rollout wait`, for example. The ID is the revision of the rollout records at which
+    /// the request was made.
     #[serde(default)]
     pub(crate) probe: u64,
     /// The Unix time, in seconds, at which an operator paused the rollout.

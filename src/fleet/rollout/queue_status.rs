@@ -15,16 +15,15 @@ pub(crate) const OUTPUT_BYTES_MAX: usize = 2048;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct HookFacts {
-    /// The hook's watched keys. When the cluster stores this list, it omits the first key, which is
-    /// already part of the rollout's identity.
+    /// The hook's watched keys. The cluster stores this list without its first key, because the
+    /// rollout's identifier (`Group`) already contains that key.
     pub(crate) keys: Vec<String>,
     /// The keys that hold the hook's templates, formatted for display.
     pub(crate) source_keys: Vec<String>,
     /// The digest of the hook's settings and template files.
     pub(crate) file: String,
-    /// The keys of the services that the host announces. Only the member that receives the host's
-    /// request sees this list. It moves the keys to [`StepOrigin::services`], from which later code
-    /// must read them.
+    /// The keys of the services that the host announces. The member that receives the request moves
+    /// this list to [`StepOrigin::services`], so later code must read it from there.
     pub(crate) services: Vec<String>,
     /// The last value of [`QueueStatus::probe`] that the hook has acknowledged. Each new value asks
     /// the hook to reread its hook file and keys.
@@ -36,9 +35,9 @@ pub(crate) struct HookFacts {
     /// Whether the hook ran its command with the rendered files, and then stayed healthy for its `healthy-for` period.
     pub(crate) has_held: bool,
     pub(crate) failed_step: String,
-    /// The last output lines of the failed step, as sent by hosts that run release 0.3.0. Newer
-    /// hosts use `step_output` instead, because members that run 0.3.0 write this field to the Raft
-    /// log.
+    /// The last output lines of the failed step, as sent by hosts that run release 0.3.0. The
+    /// output may contain secrets, and members that run 0.3.0 write this field to the Raft log.
+    /// Newer hosts therefore use `step_output` instead.
     pub(crate) output: String,
     /// The failed step's output, as sent by hosts newer than 0.3.0. It may contain secrets, so the
     /// receiving member keeps it only in memory, and clears this field before the request reaches
@@ -50,8 +49,8 @@ pub(crate) struct HookFacts {
     pub(crate) affected: Option<Vec<String>>,
     /// Whether `verify` was already failing before the change, or `None` if unknown.
     ///
-    /// The hook runs `verify` beforehand only if some service on the host is already down, to learn
-    /// whether that service is its own. See [`TurnTerms::is_degraded`].
+    /// The hook runs `verify` before a change only if some service on the host is already down. The
+    /// result shows whether the hook manages that service. See [`TurnTerms::is_degraded`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) was_failing: Option<bool>,
 }
@@ -95,7 +94,7 @@ pub(crate) enum StepTrust {
     Proven,
 }
 
-/// The metadata that the receiving member adds to a host's request.
+/// The metadata that a member adds to a rollout request when it receives the request from a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StepOrigin {
     /// The Unix time of the request, in seconds.
@@ -117,13 +116,15 @@ pub(crate) enum QueuePlace {
     Ready,
 }
 
-/// The queue status of one hook or reboot, sent to its host in a response or through a watch.
+/// The status of one hook or reboot in the queue for turns. The host receives this status in a
+/// response or through a watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct QueueStatus {
     pub(crate) revision: u64,
-    /// The revision of the rollout and drain records at which hosts were last asked to reread their
-    /// hook files and keys.
+    /// The ID of the latest request for hosts to reread their hook files and keys, as sent by
+    /// `etcdctl rollout wait`, for example. The ID is the revision of the rollout records at which
+    /// the request was made.
     pub(crate) probe: u64,
     /// Whether an operator has drained the host.
     pub(crate) is_drained: bool,
@@ -138,8 +139,8 @@ pub(crate) struct QueueStatus {
     /// long-poll responses, because any caller may poll the queue, even without permission to read
     /// the keys.
     pub(crate) last_good: Option<View>,
-    /// The facts that the hook needs during its turn, such as which services it may withdraw. Empty
-    /// if the hook has no turn, and `None` below cluster version 6.
+    /// Information from the cluster that the hook needs during its turn, such as which services it
+    /// may withdraw. Meaningful only during a turn. `None` below cluster version 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) terms: Option<TurnTerms>,
     /// The digest of the last key values that all hosts applied successfully. A rollback restores
@@ -176,8 +177,9 @@ pub(crate) struct ListedBlocker {
     /// A stable identifier for the cause of the wait, such as `last-instance`.
     pub(crate) kind: String,
     pub(crate) reason: String,
-    /// Whether the wait needs a repair or an operator, because no pending turn or reboot will end
-    /// it. False if the cause is a halt or a failed host, since those are reported separately.
+    /// Whether the host will wait indefinitely unless a fault is repaired or an operator
+    /// intervenes. False if the cause is a halt or a failed host, since those are reported
+    /// separately.
     pub(crate) is_stuck: bool,
     /// The command that an operator can run to unblock the host.
     pub(crate) command: Option<String>,

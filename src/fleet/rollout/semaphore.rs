@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 /// also keeps its other locks here.
 pub(crate) const DIRECTORY: &str = "/coreos.com/updateengine/rebootlock";
 
-/// A description of a host that holds the reboot lock. This is an extension that locksmith does not write.
+/// A description of a host that holds the reboot lock. Only oxetcd writes it, so there is none for
+/// a holder that uses locksmith.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Note {
     pub(crate) name: String,
@@ -60,7 +61,8 @@ impl Semaphore {
         self.holders.as_deref().unwrap_or_default()
     }
 
-    /// Returns the number of free slots. If a manual edit made `free` disagree with the holder list, the lower count wins.
+    /// Returns the number of free slots. After a manual edit, `free` may differ from `max` minus
+    /// the number of holders, so this returns the lower of the two.
     pub(crate) fn available(&self) -> i64 {
         self.free.min(self.max.saturating_sub(self.count())).max(0)
     }

@@ -24,7 +24,6 @@ pub(crate) enum Phase {
     Applied,
     Waiting,
     Changing,
-    /// The change has failed, and the host is rolling it back.
     RollingBack,
     /// The change has failed, and rollback is unavailable or has failed too.
     Failed,
@@ -62,7 +61,8 @@ impl Phase {
 pub(crate) enum Condition {
     /// The host's current files were applied successfully.
     Working,
-    /// The host has never applied files successfully, so it needs no turn.
+    /// The hook has no output files yet, and its service is not running. A change disrupts nothing,
+    /// so the host needs no turn.
     New,
     /// The host began a change that has neither succeeded nor been rolled back.
     Unfinished,
@@ -114,8 +114,6 @@ impl RolloutStep {
         }
     }
 
-    /// Returns a mutable reference to the version of the keys that this step refers to, or `None`
-    /// for `Leave`.
     pub(crate) fn view_mut(&mut self) -> Option<&mut View> {
         match self {
             Self::Applied { view }

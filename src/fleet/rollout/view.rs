@@ -20,8 +20,8 @@ impl Group {
     }
 }
 
-/// A version of a hook's keys as one host saw it. It is identified by digests of the values, and of
-/// the rendered files and hook settings.
+/// A version of a hook's keys as one host saw it. `state` identifies the keys' values, and
+/// `content` identifies the rendered files and hook settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct View {
     /// The store index at which the keys were read. Hosts may read identical values at different indices.

@@ -53,7 +53,6 @@ pub(super) fn is_requested() -> bool {
     std::env::args_os().any(|word| word == "-dry-run" || word == "--dry-run")
 }
 
-/// Performs the dry run, prints its findings and returns the exit code.
 pub(super) fn run() -> ExitCode {
     match check() {
         Ok(forecast) => {
@@ -171,9 +170,9 @@ fn check_options(launch: &Launch, forecast: &mut Forecast) -> (Option<MemberConf
     (None, false)
 }
 
-/// Returns a configuration with the data directory that the dry run should check. If an etcd
-/// process is running (`launch.process`), uses its directory even if `config` names another,
-/// because that is the data to take over.
+/// Returns a configuration whose data directory is the one that the dry run should check. If etcd
+/// is running (`launch.process`), that is etcd's directory, because it holds the data to take over.
+/// This applies even if `config` names another directory.
 fn choose_data(
     config: Option<MemberConfig>,
     is_whole: bool,

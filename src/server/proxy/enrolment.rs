@@ -47,11 +47,12 @@ const INTERVAL: Duration = Duration::from_secs(15);
 /// changes. Newer members also signal CA changes in their responses to ordinary polls.
 const OLD_MEMBER_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The interval between check-ins while the worker is refused or cannot reach a member.
+/// The retry interval for confirming a worker's enrolment, while the members refuse the worker or
+/// are unreachable.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The timeout for one check-in. It is longer than the timeout that the member applies to the
-/// request.
+/// The timeout for a check-in, the periodic request with which a worker stays enrolled. It is
+/// longer than the member's own timeout for handling that request.
 const TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The format version of the enrolment file in the data directory.
@@ -78,12 +79,11 @@ struct Record {
     key: HostKey,
     /// The public keys of the CAs that the worker trusts.
     cas: Vec<P256Key>,
-    /// MACs, issued by members, with which this worker can prove that it has received the CAs in
-    /// `cas`.
+    /// MACs, issued by members, that prove that this worker has received the CAs in `cas`.
     ///
     /// The cluster records which CAs each worker has, and rejects a worker whose CAs are all
-    /// obsolete. That record is outdated after restoring a backup from before a secret rotation.
-    /// The MACs then get the worker accepted again.
+    /// obsolete. After a restore of a backup from before a secret rotation, that record lists only
+    /// old CAs. The worker then uses these MACs to show that it has a current CA.
     endorsements: BTreeSet<String>,
     /// The id of the last join token used, to detect that the worker was given a new token.
     ///
@@ -215,8 +215,8 @@ impl Enrolment {
                 let unused = unused.map(|why| format!("the new join token is not used: {why}"));
                 let mut problems: Vec<_> = unused.collect();
                 match self.trust(&verdict.cas, verdict.endorsements) {
-                    // Check in again soon if the CAs changed, to tell the members which CAs this
-                    // worker now trusts.
+                    // If the CAs have changed, send the next request soon, to tell the members
+                    // which CAs this worker now trusts.
                     Ok(has_changed) => is_done = !has_changed,
                     Err(error) => problems.push(format!("the enrolment is not saved: {error}")),
                 }
@@ -343,8 +343,8 @@ impl Enrolment {
         self.send(connect(address, &self.tls).await?, None).await
     }
 
-    /// Sends a check-in over a dedicated connection. A member answers on that connection even if
-    /// this host is not enrolled.
+    /// Sends this worker's enrolment request over a dedicated `connection`. A member answers on a
+    /// dedicated connection even if the worker is not enrolled.
     async fn send(
         &self,
         mut connection: Connection,

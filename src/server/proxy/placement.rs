@@ -18,7 +18,8 @@ const RETURN_DELAY: Backoff = Backoff::new(Duration::from_secs(20), Duration::fr
 /// but the switch timed out under load.
 const BUSY_DELAY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
-/// A worker's ranking of the members, and its schedule for switching back to the top-ranked member.
+/// A worker's order of preference among the members to which it can forward requests. Also
+/// schedules the switch back to the preferred member after a failover.
 pub(super) struct Placement {
     name: String,
     delay: Backoff,
@@ -71,7 +72,8 @@ impl Placement {
         Some(home.clone())
     }
 
-    /// Returns the worker's preferred (home) member if an attempt to switch back to it is due.
+    /// Returns the worker's preferred member, if the worker is using another member and it is time
+    /// to try switching back.
     pub(super) fn find_due_home(&mut self, in_use: &Polled, peers: &[Address]) -> Option<Address> {
         let Some(home) = self.find_home(in_use, peers) else {
             self.delay.reset();
@@ -92,7 +94,8 @@ impl Placement {
         Some(home)
     }
 
-    /// Schedules an early retry, in case the upcoming switch to the preferred member fails.
+    /// Schedules an early retry of this worker's switch back to its preferred member. Called just
+    /// before the switch, in case it fails.
     pub(super) fn retry_soon(&mut self) {
         self.next_attempt = Some(Instant::now() + jitter(self.busy_delay.next_delay()));
     }

@@ -61,8 +61,8 @@ pub(super) struct Poller<'a> {
 }
 
 impl Poller<'_> {
-    /// Polls `address` for its health and member list. Includes the worker's heartbeat only if the
-    /// address belongs to the expected cluster.
+    /// Polls `address` for its health and member list. The request also carries this worker's
+    /// heartbeat, but only if the address belongs to the worker's cluster.
     pub(super) async fn poll(self, address: &Address, freshness: Freshness) -> io::Result<Found> {
         let mut connection = self.upstream.dialer.connect(address).await?;
         let is_own_cluster = connection.cluster() == self.route.cluster;

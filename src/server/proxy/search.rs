@@ -119,9 +119,9 @@ impl<'a> Search<'a> {
     /// 1. An unhealthy member of the worker's own cluster.
     /// 2. A member of another cluster, if all members that responded belong to that cluster.
     ///
-    /// `is_pinned` means that the worker has reached its own cluster since startup. The other
-    /// cluster must then be a recovered or restored one. This keeps the worker from switching to an
-    /// empty cluster that a reinstalled host has founded.
+    /// If the worker has reached its own cluster since startup (`is_pinned`), it accepts another
+    /// cluster only if that cluster was created by a recovery or restore. This keeps the worker
+    /// from switching to an empty cluster that a reinstalled host has founded.
     pub(super) async fn settle(mut self, is_pinned: bool) -> Result<Polled, NoRoute> {
         if let Some(member) = self.unhealthy {
             return Ok(member);

@@ -68,20 +68,19 @@ pub(in crate::server) struct Tracker {
     /// ignored.
     sources: u32,
     recorded: Value,
-    /// Whether this process has reached its cluster since it started. If so, it switches to a
-    /// cluster with a different ID only if that cluster results from a recovery or restore. This
-    /// keeps it away from an empty cluster that a reinstalled host has founded.
+    /// Whether this process has reached its cluster since it started. From then on, the process
+    /// switches to a cluster with another ID only if a recovery or restore created that cluster.
+    /// This prevents a switch to an empty cluster that a reinstalled host has founded.
     is_pinned: bool,
     /// Whether the last check found a healthy member.
     is_healthy: bool,
     placement: Placement,
     /// The last poll response from the member that currently receives the forwarded requests.
     last: Option<Polled>,
-    /// The time at which a healthy member was last found, or a poll of the `-peers` addresses was
-    /// last allowed. The next poll of those addresses is allowed `PEERS_INTERVAL` later.
+    /// The start of the `PEERS_INTERVAL` wait that rate-limits polls of the `-peers` addresses. The
+    /// wait restarts whenever `check` finds a healthy member, or allows a poll of those addresses.
     ///
-    /// This rate limit does not apply if the cluster has never been reached, or if all known
-    /// members are gone.
+    /// The wait is skipped until the cluster is first reached, and when all known members are gone.
     members_verified: Instant,
     /// The reason why enrolment failed. If set, it is reported as the cause when no member is
     /// usable.
@@ -176,9 +175,9 @@ impl Tracker {
                 continue;
             }
             if !was_pinned {
-                // The worker has just reached its cluster for the first time. A poll carries the
-                // worker's heartbeat only once the cluster id is known, so the first poll may have
-                // had none. Poll again at once to send it.
+                // The worker has just reached its cluster for the first time. Poll again at once,
+                // to send the worker's heartbeat. The first poll may have lacked it, because a
+                // heartbeat is sent only once the cluster id is known.
                 continue;
             }
 
@@ -288,8 +287,8 @@ impl Tracker {
             .placement
             .find_due_home(self.last.as_ref()?, &self.peers)?;
 
-        // Check that this worker's preferred member is healthy before switching back to it. The
-        // switch pauses requests, which is pointless while that member is still down.
+        // Check that this worker's preferred member (`home`) is healthy before switching back to
+        // it. A switch pauses client requests, so avoid attempts that are bound to fail.
         let route = self.upstream.route.borrow().clone();
         self.poller(&route)
             .poll_healthy(&home, Freshness::Recent, RETRY_INTERVAL)
@@ -362,8 +361,8 @@ impl Tracker {
         // Poll the current member once more before switching, because it may just have recovered
         // from a stall or an election.
         //
-        // Enforce `LAST_CHANCE` with an outer timeout. `poll_healthy` extends its own limit as long
-        // as the member answers other requests, which even a member without a quorum can do.
+        // Add an outer `timeout`, because `poll_healthy` waits beyond `LAST_CHANCE` as long as the
+        // member answers other requests. Even a member without a quorum can answer some.
         let polling = poller.poll_healthy(in_use, Freshness::Recent, LAST_CHANCE);
         let recovered = timeout(LAST_CHANCE, polling).await.ok().flatten();
         Ok(recovered.unwrap_or(found))
@@ -402,8 +401,8 @@ impl Tracker {
         }
 
         // No known member is healthy, so try the `-peers` addresses next. That opens new
-        // connections, so skip it if a known member is still running, unless the caller's rate
-        // limit allows it (`asks_peers`).
+        // connections, so it is rate-limited (`asks_peers`) as long as a known member is still
+        // running.
         //
         // Count a member with a stalled connection as running, because polling it through `-peers`
         // would only time out again.

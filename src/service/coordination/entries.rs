@@ -31,12 +31,12 @@ pub(super) fn to_entries(
         return Vec::new();
     };
 
-    // A decision may rely on certain service instances to take over traffic. The store refuses the
-    // Raft log entry unless their keys (`required_announcements`) are still announced.
+    // A decision may rely on certain service instances to take over traffic. The store accepts the
+    // Raft log entry only if their keys (`required_announcements`) are still announced.
     //
-    // Leave out any key that the store cannot find even now, so that the entry is not refused every
-    // time. This happens, for example, if a key is not valid UTF-8, because converting it to a
-    // string alters it.
+    // Require only the keys that the store finds now, because any other key would make the entry
+    // fail every time. For example, the lookup always fails for a key with invalid UTF-8, which was
+    // altered when it was converted to a string.
     let mut required_announcements = decision.required_announcements.clone();
     required_announcements.retain(|key| store.is_announced(key));
 
@@ -99,11 +99,12 @@ fn split(
         .collect()
 }
 
-/// Lists the records that must take effect together, even if `split` divides the update:
+/// Lists the records that must take effect together, even if the coordinator's update is split
+/// across several Raft log entries:
 ///
 /// - The fleet-wide record.
 /// - The records of all key changes and rollouts.
-/// - The records of `host`, the host that the request is about.
+/// - The records of `host`, if the update results from a request about one host.
 fn list_decisive_records(state: &FleetState, host: Option<&String>) -> BTreeSet<String> {
     let mut names = vec![RecordName::Fleet];
     names.extend(host.cloned().map(RecordName::Host));

@@ -41,9 +41,8 @@ const TICK_PAUSE: Duration = Duration::from_millis(25);
 /// The timeout for collecting host reports from the other members.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The timeout for collecting host reports while a member is unreachable. That member never
-/// responds, so every collection runs into the timeout. It is therefore shorter than
-/// `GATHER_TIMEOUT`.
+/// The timeout for collecting host reports while a member is unreachable. It is shorter than
+/// `GATHER_TIMEOUT`, because every collection then waits for the full timeout.
 const DEGRADED_GATHER_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How long a request may queue behind other decisions. It is then refused, and its sender retries.
@@ -124,8 +123,9 @@ impl LeaderCoordinator {
                 continue;
             }
 
-            // Run the coordinator's periodic decision, and log if it is unable to decide. Ignore
-            // other failures: they mean a loss of quorum or leadership, which Raft already logs.
+            // Run the coordinator's periodic evaluation. Log an `Unable` reply, for example about
+            // an unreadable record. Ignore an `Err`: it means a loss of quorum or leadership, which
+            // Raft already logs.
             if let Ok(FleetReply::Unable(reason)) = self.clone().decide(None).await
                 && failures.is_new(&reason)
             {
@@ -165,9 +165,9 @@ impl LeaderCoordinator {
             return Err(NOT_LEADER);
         }
 
-        // If a hook only repeats that it is up to date, reply without the normal handling, which
-        // examines every host. Do this only after locking `current`, so that the report cannot
-        // overtake an earlier request from the same hook.
+        // Take a fast path if a hook merely repeats its report that it is up to date, because the
+        // normal path examines every host. Lock `current` first, so that the report cannot overtake
+        // an earlier request from the same hook.
         if let Some(request) = &request
             && let Some(reply) = self.confirm_repetition(request)
         {
@@ -312,8 +312,8 @@ impl LeaderCoordinator {
         table.is_some_and(|table| applied.store.last_key_change_id() > table.state().last_change)
     }
 
-    /// Returns the Raft term if this member runs the rollout coordinator. It does so while it is
-    /// the leader, from cluster version 6 on.
+    /// Returns the current Raft term if this member runs the rollout coordinator. The coordinator
+    /// runs on the leader, from cluster version 6 on.
     fn find_own_term(&self) -> Option<u64> {
         let applied = self.handle.applied();
         let coordinates =

@@ -19,8 +19,9 @@ pub(crate) enum Restriction {
     User,
     /// Users with the role `root`, or anyone if access control is off.
     Root,
-    /// Users with the role `root`. If access control is off, only callers with `is_trusted`, which
-    /// is set for a direct request from this host or from the holder of a trusted certificate.
+    /// Users with the role `root`. If access control is off, the caller is admitted only if
+    /// `is_trusted` is set. That flag marks a direct request from this host or from the holder of a
+    /// trusted certificate.
     Administrator { is_trusted: bool },
 }
 
@@ -213,8 +214,8 @@ impl Service {
 
     /// Returns whether the role `guest` exists only for the v2 API, without any v3 permissions.
     ///
-    /// If so, a v3 request to create `guest` must succeed although the role exists. oxetcd creates
-    /// the role automatically, which clients written for etcd 3 do not expect.
+    /// oxetcd creates this role automatically, but clients written for etcd 3 expect to be able to
+    /// create it themselves. So if the result is true, a v3 request to create `guest` must succeed.
     fn has_implicit_guest(&self) -> bool {
         let applied = self.applied();
         let rules = applied.store.access();
@@ -276,9 +277,9 @@ impl Service {
 
         if permission.is_some() {
             let store = &self.applied().store;
-            // Refuse a range that uses the `${host}` placeholder invalidly, unless the role already
-            // has that range. An operator reduces a permission by granting the same range with
-            // fewer rights, which must always be possible.
+            // Refuse a new range that misuses the `${host}` placeholder. Accept a range that the
+            // role already has, so that an operator can always reduce the role's rights by granting
+            // that range again.
             let is_new = store.grants().of_role(&role).all(|(old, _)| *old != range);
             if is_new && store.hosts().is_managed {
                 (store.check_range(&range)).map_err(|why| AdminError::Refused(why.to_string()))?;
@@ -305,9 +306,9 @@ impl Service {
     async fn change(&self, change: Change) -> Result<Header, AdminError> {
         let mut result = self.change_access(change.clone()).await;
         if matches!(result, Err(ServiceError::Store(_))) {
-            // A concurrent change of the access rules made this change fail, with only an error
-            // text. Retry, because `change_access` now validates against the new rules and can
-            // return a typed error, such as "user exists".
+            // The store rejected this change because the access rules changed concurrently, and the
+            // store's error is only a text. Retry to get a typed error, such as "user exists":
+            // `change_access` first validates the change against the new rules.
             result = self.change_access(change).await;
         }
 

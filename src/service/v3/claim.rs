@@ -48,19 +48,20 @@ impl Claim {
             };
 
             self.writes.done.clear();
-            // Return, unless this request's key was removed as abandoned (`was_unclaimed`). That
-            // happens if the request reached the head of the queue, but was too slow to take the
-            // lock or leadership. The client is still waiting, so loop to join the queue again.
+            // If a request reaches the head of the queue but is too slow to take the lock or
+            // leadership, its key is removed as abandoned (`was_unclaimed`). In that case, loop to
+            // join the queue again, because the client is still waiting. In all other cases,
+            // return.
             if first.is_some() || !self.queue.was_unclaimed(&key) {
                 return Ok(first);
             }
         }
     }
 
-    /// Builds the transaction that adds the caller's key to the lock or election queue. If another
-    /// request with the same lease has already added the key, the key keeps its position and its
-    /// value. This keeps a delayed request, which the client has already abandoned, from
-    /// overwriting a newer value.
+    /// Builds the transaction that adds the caller's key to the lock or election queue.
+    ///
+    /// Another request with the same lease may already have added the key. The key then keeps its
+    /// position and its value, so that a delayed, abandoned request cannot overwrite a newer value.
     fn to_entry(&self) -> Op {
         let create = vec![Op::Put(self.put.clone())];
         let keep = vec![Op::Put(self.to_touch())];

@@ -34,9 +34,10 @@ pub(crate) fn list_client_urls(
 
 fn choose_client_url<'a>(store: &'a Store, member: &'a Member, local: Option<MemberId>) -> &'a str {
     let is_loopback = |url: &str| Address::parse(url).is_ok_and(|address| address.is_loopback());
-    // Offer a loopback v3 URL only if the client and `member` are both on this host. `local` is
-    // this member's ID, and is set only for a client on this host. Another member is on this host
-    // if its peer URL is a loopback address.
+    // Offer a loopback v3 URL only if the client and `member` are both on this host:
+    //
+    // - The client is on this host if `local`, this member's ID, is set.
+    // - `member` is on this host if it is this member, or if its peer URL is a loopback address.
     let is_on_its_host = local.is_some_and(|id| id == member.id || is_loopback(&member.peer_url));
 
     let v3 = store.v3_url(member.id);
@@ -75,7 +76,8 @@ impl Service {
         }
     }
 
-    /// Keeps this member's client URLs in the store equal to `urls`, from cluster version 4 on. Never returns.
+    /// Writes this member's client URLs, `urls`, to the store whenever the stored ones differ.
+    /// Writes nothing while the cluster version is below 4. Never returns.
     pub(crate) async fn announce_client_urls(self: Arc<Self>, member: MemberId, urls: Vec<String>) {
         let differs = || {
             let store = &self.applied().store;

@@ -17,8 +17,9 @@ use crate::service::Service;
 use crate::store::mvcc::Revision;
 
 /// The maximum interval between periodic compactions. The interval equals the configured retention
-/// period, up to this limit. As in etcd, the compactor records the current revision ten times per
-/// interval.
+/// period, up to this limit.
+///
+/// As in etcd, the compactor samples the current revision ten times per interval.
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
 
 /// The minimum interval at which the compactor records the current revision, to learn later which

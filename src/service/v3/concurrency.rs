@@ -72,7 +72,6 @@ impl Service {
         Ok(self.execute(caller, op).await?.1)
     }
 
-    /// Releases a lock by deleting its key.
     pub(crate) async fn unlock(&self, caller: &Principal, key: Bytes) -> Result<Header, V3Error> {
         Ok(self.execute(caller, delete(key)).await?.1)
     }

@@ -73,9 +73,11 @@ impl Service {
         Header::of(&self.applied())
     }
 
-    /// Returns how long this member has been without a working leader, or `None` if it has one. A
-    /// leader is not working if it must refuse requests because too many of the cluster's initial
-    /// voters are missing.
+    /// Returns how long this member has been without a leader that serves requests, or `None` if it
+    /// has one.
+    ///
+    /// Even an elected leader refuses requests unless it reaches a majority of all voters, counting
+    /// the initial voters that have not joined yet.
     pub(crate) fn leaderless_for(&self) -> Option<Duration> {
         let applied = self.applied();
         let status = &applied.raft_status;
@@ -140,10 +142,10 @@ impl Service {
             .write_v3(mvcc::encode_for(caller, operation), None))
         .await?;
 
-        // A write to a key that the audit log tracks must name its author, or the store returns
-        // `PermissionDenied`. The key may have become tracked since the check above. So if a denied
-        // write had no author, return `NeedsAuthor`, which makes the request handler retry with
-        // one.
+        // The audit log may have started to track the key since the check above. The store then
+        // requires an author for the write, and returns `PermissionDenied` if there is none. So if
+        // a write without an author was denied, return `NeedsAuthor`, which makes the request
+        // handler retry with an author.
         require_author(matches!(
             (&result, operation),
             (Err(Error::PermissionDenied), Operation::Kv(_))
@@ -161,8 +163,8 @@ impl Service {
     }
 }
 
-/// Authorizes an operation. Returns true if it may write a key whose changes are recorded in the
-/// audit log.
+/// Fails unless `caller` has permission for `operation`. Returns whether the operation might write
+/// a key that the audit log tracks.
 fn admit(store: &Store, caller: &Principal, operation: &Operation) -> Result<bool, Error> {
     store.authorize(caller, operation)?;
     Ok(store.is_tracked_operation(operation))

@@ -34,14 +34,15 @@ pub(crate) struct Tokens {
     in_use: Mutex<InUse>,
 }
 
-/// The kind of call that a token is sent with.
+/// The kind of request that carries a login token. It determines whether an expired token is
+/// accepted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum TokenUse {
     /// A lease renewal, which is accepted even with an expired token.
     ///
-    /// Older etcd releases check no token on renewals, so clients do not log in again after a
-    /// refused renewal. For example, Patroni older than 4.1 would demote its primary if it
-    /// reconnected to another member that refused its token.
+    /// Older etcd releases ignore the token on renewals, and clients rely on that. For example, if
+    /// a member refused the token, Patroni older than 4.1 would demote its primary instead of
+    /// logging in again.
     Renewal,
     Other,
 }

@@ -1,5 +1,6 @@
-//! Authorized v3 watch streams. A single watch ends when its caller loses read access to its range. The whole stream ends
-//! when the caller's login is no longer valid.
+//! Serves v3 watch streams, and checks the caller's permissions for them. A single watch ends when
+//! the caller loses read access to its key range. The whole stream ends when the caller's login is
+//! no longer valid.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -153,10 +154,9 @@ impl Watches {
             Some(Notice::Compacted(id, at)) => (WatchResponse::Compacted(id, at), header.revision),
             None => {
                 if is_busy {
-                    // The stream has a backlog, and `next_notice` scans only part of it per call,
-                    // so events may remain. Ask to be polled again instead of looping, so that the
-                    // backlog does not starve other tasks. The waker that `sync` registers covers
-                    // only new changes.
+                    // `next_notice` scans only part of the backlog per call, so events may remain.
+                    // Wake this task to continue the scan, because `sync` arranges a wakeup only
+                    // for new changes. Looping here instead would starve other tasks.
                     context.waker().wake_by_ref();
                 }
                 return Poll::Pending;

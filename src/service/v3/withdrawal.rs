@@ -40,17 +40,17 @@ use crate::store::mvcc::{KeyValue, OpResult, Operand};
 use crate::store::reserved::WITHDRAWN;
 use crate::store::{Command, Content, Path, encoding};
 
-/// The time after which a key at the head of a lock or election queue is removed as abandoned,
-/// unless a request claims it.
+/// The time after which an unclaimed key at the head of a lock or election queue is removed as
+/// abandoned.
 ///
-/// This applies to a key that is shared by several requests with the same lease. When the key
-/// reaches the head, a request that is still waiting claims the key by writing it again.
+/// Requests with the same lease share one key in the queue. When a shared key reaches the head, any
+/// request that is still waiting for it must claim it by writing it again.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
 
-/// The TTL of a [`Record`], which marks a lock or election request as withdrawn or waiting.
+/// The TTL of a [`Record`], which marks a lock or election request as abandoned or waiting.
 ///
-/// Requests with the same lease share one key in the queue. Once their records have expired, that
-/// key cannot be recognized as abandoned, and stays until the lease ends.
+/// Requests with the same lease share one key in the queue, and their records show when that key
+/// may be removed. If the records expire first, the key stays until the lease ends.
 const RECORD_TTL: Duration = Duration::from_secs(600);
 
 /// The time that a lock or election call waits in the queue before it writes a [`Record::Waiting`]
@@ -66,13 +66,13 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// in the v2 tree under [`WITHDRAWN`].
 #[derive(Clone, Copy)]
 enum Record {
-    /// The call that wrote this version of the key was abandoned.
+    /// The lock or election call that wrote this version of the key was abandoned.
     Withdrawn(i64),
     /// The lock or election call that wrote this version of the key is still waiting.
     ///
-    /// Calls with the same lease share one key. With this marker, a call promises to write a shared
-    /// key again when it reaches the head of the queue. If no call does so, the key may be removed
-    /// as abandoned.
+    /// Calls with the same lease share one key. When a shared key reaches the head of the queue, a
+    /// call with this marker writes the key again to show that the call is still waiting. If no
+    /// call writes the key, the key may be removed as abandoned.
     Waiting(i64),
     /// The key was removed as abandoned: it had reached the head of the queue, but no waiting call
     /// came to take the lock or leadership.
@@ -85,15 +85,15 @@ enum Record {
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) done: Vec<Written>,
-    /// The write in flight. The future yields `None` if the call's key has been deleted from the
-    /// queue.
+    /// The write in flight. The future yields `None` if the key that this lock or election request
+    /// had in the queue has been deleted.
     pub(super) pending: Option<BoxFuture<'static, Result<Option<Written>, V3Error>>>,
     /// A guard that delays the member's shutdown, so that an abandoned lock or election call has
     /// time to remove its key from the queue.
     pub(super) stop_delay: Option<StopDelay>,
 }
 
-/// A version of a queue key, as written by one lock or election call.
+/// The version of a key in a lock or election queue that one call has written.
 #[derive(Clone)]
 pub(super) struct Written {
     pub(super) own: Arc<KeyValue>,
@@ -185,9 +185,9 @@ impl Queue {
                 .await?;
         }
 
-        // Remove the key if all lock or election calls that wrote it have been withdrawn. Read it
-        // only now, after recording this call's withdrawal, so that the later of two concurrent
-        // withdrawals sees both.
+        // Several lock or election calls may share this key, so remove it once all of them have
+        // been withdrawn. Read the key after recording this call's withdrawal: if two calls
+        // withdraw concurrently, the later one then sees both records.
         let Some(Position { own, .. }) = self.locate(&Principal::Root, &last.own).await? else {
             return Ok(());
         };
@@ -214,9 +214,9 @@ impl Queue {
             && position.own.mod_revision == last.mod_revision
         {
             // Remove the key only if every request that wrote it has left a `Withdrawn` or
-            // `Waiting` marker. Requests that leave markers write the key again when they take the
-            // lock. Other writers, such as client libraries, do not, so they may hold the lock
-            // although the key is unchanged.
+            // `Waiting` marker. Those requests rewrite the key when they take the lock, so an
+            // unchanged key shows that none of them holds it. A writer without a marker, such as a
+            // client library, takes the lock without a write.
             //
             // Keep `are_calls_known` true once it is set, because the markers may expire while the
             // key is still queued.
@@ -246,10 +246,11 @@ impl Queue {
         Ok(matches!(result, OpResult::Txn { succeeded, .. } if succeeded))
     }
 
-    /// Stores the marker `record` for `kv`, a key in a lock or election queue.
+    /// Stores `record`, a marker that helps to decide when `kv` may be removed from its lock or
+    /// election queue.
     ///
-    /// A full store refuses the marker, but this method still returns `Ok`. An abandoned key that
-    /// several requests shared may then remain until its lease ends.
+    /// Returns `Ok` even if the store is full and refuses the marker. Without the marker, a key
+    /// that several requests have shared and abandoned may remain until its lease ends.
     async fn record(&self, kv: &KeyValue, record: Record) -> Result<(), Refused> {
         let command = Command::Set {
             path: to_path(kv, record),

@@ -40,19 +40,19 @@ impl Store {
         };
 
         let mut changed = self.clone();
-        // If the role's v2 paths already reflect `change`, skip `change_rules` but still update the
-        // v3 ranges. Release 0.2.0 updated only the v2 paths, and this lets an operator repair such
-        // a role by repeating the change.
+        // Release 0.2.0 updated only a role's v2 paths, so the role's v3 ranges may be out of date.
+        // Let an operator repair the ranges by repeating the change: if the v2 paths already
+        // reflect `change`, skip `change_rules`, and update only the v3 ranges.
         let created = !self.access.has_paths_of(change) && changed.change_rules(change)?;
         (changed.set_permissions(role, ranges)).map_err(|_| Refusal::TooMany)?;
         *self = changed;
         Ok(created)
     }
 
-    /// Mirrors a change of a role's v2 permissions to v3. Returns the role's name and the
-    /// equivalent changes to its v3 key ranges, if there are any.
+    /// Translates a change of a role's v2 permissions to the equivalent changes of its v3 key
+    /// ranges. Returns the role's name and those changes, if there are any.
     ///
-    /// Permissions are mirrored only with managed TLS, and never for the guest and root roles.
+    /// Returns `None` without managed TLS, and for the guest and root roles.
     pub(crate) fn find_range_changes<'a>(
         &self,
         change: &'a Change,

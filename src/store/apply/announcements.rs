@@ -1,4 +1,5 @@
-//! Batched renewal of announced service keys, from cluster version 6 on. One log entry can renew both v2 and v3 keys.
+//! Batched renewal of announced service keys, from cluster version 6 on. One Raft log entry can
+//! renew both v2 and v3 keys.
 
 use std::sync::Arc;
 use std::time::Duration;

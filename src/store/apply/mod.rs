@@ -228,12 +228,12 @@ impl Store {
         self.applied.contains(id)
     }
 
-    /// Returns whether `command` is still authorized when it is applied. `check` holds the two
-    /// conditions under which it was authorized before it was proposed:
+    /// Returns whether the authorization of `command` is still valid when it is applied. Returns
+    /// false if:
     ///
-    /// - The access rules have the hash `check.rules`.
-    /// - The key is not of the kind in `check.absent` (a value or a directory), which the caller
-    ///   has no permission to change.
+    /// - The access rules have changed since the command was authorized.
+    /// - The key is now a kind of node that needs a different permission (`check.absent`). For
+    ///   example, a TTL update was authorized for a value, but the key has become a directory.
     fn still_allows(&self, check: Check, command: &Command) -> bool {
         let node = || command.path().and_then(|path| self.tree.get(path));
         let is_absent = match check.absent {

@@ -43,7 +43,8 @@ impl Store {
         }
 
         self.check_receipts(key, fingerprint)?;
-        // Check alarms before recording the idempotency key, so that the request can be retried once there is space.
+        // A full store refuses the command. Check that before recording the idempotency key, so
+        // that a later retry is executed instead of getting the cached refusal.
         self.check_space(command)?;
 
         let result = self.execute(command, events);

@@ -27,8 +27,8 @@ impl Store {
     }
 
     /// Drops all join permits, which reserve member IDs for hosts that have yet to join. Called
-    /// when this data is recovered as a one-member cluster, which must not wait for those hosts.
-    /// The result of `is_etcd3` does not change.
+    /// when the store is recovered as a one-member cluster, which must not wait for those hosts.
+    /// Preserves whether the cluster was formed from etcd 3's options or data.
     pub(crate) fn drop_permits(&mut self) {
         let is_marked = self.is_etcd3();
         self.permits = Permits::default();
@@ -126,9 +126,9 @@ impl Store {
         match change {
             PermitChange::Put(permit) => {
                 let before = self.permits.by_id.insert(permit.id, permit.clone());
-                // `Etcd3Incomplete` means that some of the cluster's initial voters have not
-                // joined. The leader issues a new join permit only when none of them is missing, so
-                // a new permit ends that state.
+                // The state `Etcd3Incomplete` means that the cluster is still waiting for some of
+                // its initial voters. End that state if this join permit is new, because the leader
+                // issues new permits only once that wait is over.
                 if before.is_none() && self.permits.origin == Origin::Etcd3Incomplete {
                     self.permits.origin = Origin::Etcd3;
                 }

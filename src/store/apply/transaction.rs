@@ -9,9 +9,10 @@ use crate::store::watch::history;
 /// Maximum total size of a transaction's results, in bytes. A transaction that exceeds it fails and changes nothing.
 const RESULTS_BYTES_MAX: usize = 32 << 20;
 
-/// The maximum number of nodes that one transaction may delete recursively. A failed transaction is
-/// rolled back, so without a limit a client could overload the members by deleting the same large
-/// tree again and again.
+/// The maximum number of nodes that one transaction may delete recursively.
+///
+/// Without a limit, a client could overload the members by repeating a transaction that deletes a
+/// large tree and then fails. Each failure would restore the tree for the next attempt.
 const REMOVED_MAX: usize = 1_000;
 
 impl Store {

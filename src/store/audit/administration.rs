@@ -26,8 +26,8 @@ impl AdminAction {
         }
     }
 
-    /// Marks the action as one that does not require root. The audit log files such actions under
-    /// `RecordClass::Routine`.
+    /// Marks the action as one that does not require root. Such actions have their own retention
+    /// limits in the audit log, so that they cannot evict the records of privileged actions.
     pub(super) fn into_routine(self) -> Self {
         Self {
             is_routine: true,
@@ -114,7 +114,8 @@ impl Store {
         Some(self.append_record(record))
     }
 
-    /// Records a successful v3 operation if it changed a role's permissions. Ignores all other operations.
+    /// Adds an audit record if the v3 `operation` has granted or revoked a role's permission.
+    /// Ignores all other operations.
     pub(in crate::store) fn record_grant(
         &mut self,
         operation: &Operation,

@@ -47,7 +47,8 @@ pub(crate) fn split_authored(body: &[u8]) -> Option<(Author, &[u8])> {
     (rest.first() != Some(&kind::AUTHORED)).then_some((author, rest))
 }
 
-/// Encodes a request to apply keys, undo a change or track a prefix, as the body of a log entry.
+/// Encodes a request to apply keys, undo a change or track a prefix, as the body of a Raft log
+/// entry.
 pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
     let mut body = vec![kind::HISTORY];
     let out = &mut body;

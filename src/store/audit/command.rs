@@ -1,4 +1,4 @@
-//! The log command that applies a keys file, undoes a change, or tracks or untracks a prefix.
+//! Defines [`HistoryCommand`] and its operations.
 
 use crate::access::Principal;
 use crate::fleet::history::{ApplyRequest, TrackedPrefix, UndoRequest};

@@ -20,9 +20,9 @@ impl AuditLog {
             let head = hash::bytes(&encode_head(self));
             let records = hash::numbers([head, keys, administration, routine]);
 
-            // `proofs` records which values have an authenticated author. Hash it only if it is not
-            // empty, so that the hash stays the same as at cluster version 5, which lacks the
-            // field.
+            // Leave `proofs` out of the hash while it is empty, so that the hash stays the same as
+            // at cluster version 5, which lacks the field. `proofs` records which values have an
+            // authenticated author.
             match self.proofs.each_ref().map(Proofs::hash) {
                 [None, None] => records,
                 [v2, v3] => hash::numbers([records, v2.unwrap_or(0), v3.unwrap_or(0)]),
@@ -42,8 +42,8 @@ impl AuditLog {
     }
 
     /// Returns whether a snapshot record belongs to the audit log rather than the v3 keyspace,
-    /// judging by its first byte. Valid only in the part of a snapshot that holds those two kinds
-    /// of record, which follows the v2 events.
+    /// judging by its first byte. Call this only for the records that follow the v2 events in the
+    /// snapshot.
     pub(in crate::store) fn has_image_record(record: &[u8]) -> bool {
         matches!(record, [HEAD | RECORD | PROOF, ..])
     }

@@ -26,7 +26,7 @@ pub(super) enum KeyRights<'a> {
 }
 
 impl StoredKey {
-    /// Creates the stored form of a value that is about to be written. The key has no TTL or lease.
+    /// Creates the state that a key will have once `value` is written to it without a TTL or lease.
     pub(super) fn from_value(value: &ByteString) -> Self {
         Self {
             value: value.clone(),

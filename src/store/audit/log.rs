@@ -20,8 +20,8 @@ use crate::store::{CommandId, Store};
 /// Maximum number of records kept per [`RecordClass`].
 pub(super) const RECORDS_MAX: usize = 10_000;
 
-/// Maximum number of prefixes that the history tracks in each keyspace. Also limits the number of
-/// prefixes for which the last applied keys file is remembered.
+/// Maximum number of prefixes that the history tracks in each keyspace. Also limits
+/// `KnownPrefixes::owners`, which records the keys file that manages each prefix.
 pub(super) const PREFIXES_MAX: usize = 4096;
 
 /// Number of recent commands whose results are kept, so that a retried command is not applied
@@ -54,11 +54,12 @@ pub(super) struct KnownPrefixes {
     pub(super) secret: PrefixSet,
 }
 
-/// The audit log's prefix settings and cached command results. Only a
-/// [`HistoryCommand`](super::HistoryCommand) changes them.
+/// The audit settings of key prefixes, and the results of recent commands, which are kept to
+/// recognize retries. Only a [`HistoryCommand`](super::HistoryCommand) changes this state.
 #[derive(Clone, Default)]
 pub(super) struct AuditHead {
-    /// The per-prefix settings of each keyspace, indexed by [`Api`].
+    /// The audit settings of key prefixes, such as whether their changes are recorded. There is one
+    /// element per keyspace, indexed by [`Api`].
     pub(super) prefixes: [KnownPrefixes; 2],
     /// The idempotency tokens and results of recent commands, oldest first.
     pub(super) results: Vector<([u64; 2], AppliedChange)>,

@@ -1,6 +1,6 @@
 //! The audit log (shown to users as the history), and the atomic `apply` and `undo` commands. They
-//! work on both keyspaces from cluster version 5 on. Changing a rule or a limit here needs a new
-//! cluster version.
+//! work on both keyspaces from cluster version 5 on. All members must compute the same audit log,
+//! so changing a rule or a limit here needs a new cluster version.
 //!
 //! - `record`, `log`: the audit records and their limits.
 //! - `prefixes`: sets of key prefixes.

@@ -143,7 +143,8 @@ impl Store {
         })
     }
 
-    /// Plans the undo of a change. Returns the audit record with the writes that restore the previous values.
+    /// Plans the undo of a change. Returns the undo's audit record, which lists the writes that
+    /// restore the previous values.
     pub(super) fn plan_undo(
         &self,
         caller: &Principal,
@@ -162,8 +163,8 @@ impl Store {
                 match compare(diff.key.clone(), current, restored) {
                     Some(inverse) => keys.push(inverse),
                     // The original change created this key, and the key has since gained a TTL or a
-                    // lease. (`compare` treats a key with either as missing, which is why it found
-                    // nothing to remove.) Report a conflict instead of removing the key.
+                    // lease. `compare` returned `None` because it treats a key that expires as
+                    // missing. Report a conflict instead of removing the key.
                     None if diff.before.is_none() => changed.push(diff.key),
                     // Include this key although its value stays the same. The original change
                     // rewrote the key only to mark its value as written by an authenticated user.

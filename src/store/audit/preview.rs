@@ -81,9 +81,9 @@ impl Store {
         dropped
     }
 
-    /// Maps each key in `diffs` whose current value was restored by an undo to the `etcdctl apply`
-    /// file that originally set the value. The caller uses this to flag keys that belong to a
-    /// different file than the one being applied.
+    /// Finds the keys in `diffs` whose current values were restored by an undo. For each, returns
+    /// the name of the `etcdctl apply` file that originally set the value. The caller uses this to
+    /// flag keys that belong to a different file than the one being applied.
     fn find_owners_of_restored_keys(
         &self,
         api: Api,
@@ -117,10 +117,9 @@ impl Store {
                 }
 
                 if record.undoes.is_some() {
-                    // This record is an undo, which only restored an earlier value. Keep searching
-                    // for the older record that first wrote the value. In case the search finds
-                    // none, attribute the key to the `etcdctl apply` file that owns the key's
-                    // prefix.
+                    // An undo only restores an earlier value, so keep searching for the older
+                    // record that wrote the value. That record may not be found. As a fallback,
+                    // attribute the key to the `etcdctl apply` file that owns the key's prefix.
                     let file = known.find_file(&key.to_text(), 0);
                     owners.extend(file.map(|file| (key.clone(), file.to_owned())));
                 } else {

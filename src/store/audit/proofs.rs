@@ -37,8 +37,8 @@ pub(super) struct WrittenKey {
     pub(super) after: Option<StoredKey>,
 }
 
-/// The rule that decides for which values of a write the caller is recorded as the author. It
-/// applies to ordinary writes, not to `etcdctl apply` or `undo`.
+/// The rule that selects which written values get the caller as their recorded author. It applies
+/// to ordinary writes, not to `etcdctl apply` or `undo`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Authorship {
     /// No value is attributed to the caller. Used for writes that skip access control, such as a
@@ -90,9 +90,9 @@ impl Store {
         self.has_coordinator() && self.access.enabled && *caller != Principal::Anonymous
     }
 
-    /// Lists the keys in `record` whose current value is known to have an authenticated author.
-    /// Call this before changing the keys, so that an undo can mark the restored values as
-    /// authenticated again.
+    /// Lists the keys in `record` whose current value is known to have been written by an
+    /// authenticated user. Call this before changing the keys. If an undo later restores their
+    /// values, it uses the list to mark them as authenticated again.
     pub(super) fn list_proven(&self, record: &AuditRecord) -> BTreeSet<ByteString> {
         let keys = record.keys.iter().map(|diff| &diff.key);
         keys.filter(|key| self.has_proven_value(record.api, key))
@@ -122,8 +122,8 @@ impl Store {
         }
     }
 
-    /// Records for each written key whether its value has an authenticated author. Used for writes
-    /// other than `apply` and `undo`.
+    /// Records for each written key whether its value has an authenticated author, which hosts
+    /// require for hook definitions. Used for writes other than `apply` and `undo`.
     ///
     /// Returns the keys whose previous value had an authenticated author, so that an undo can
     /// restore that status along with the value.
@@ -152,8 +152,9 @@ impl Store {
                 let is_from_caller = match authorship {
                     Authorship::None => false,
                     Authorship::ChangedValues => !keeps_value,
-                    // Count the caller as the author only if the key was really written, as
-                    // `modified` shows. A retry with an idempotency key succeeds without writing.
+                    // Count the caller as the author only if the key is new or its `modified` index
+                    // has changed. A successful request does not prove a write, because a retry
+                    // with an idempotency key succeeds without writing.
                     Authorship::AllValues => before
                         .as_ref()
                         .is_none_or(|old| old.modified != new.modified),
@@ -166,9 +167,9 @@ impl Store {
         proven_before
     }
 
-    /// Removes stale entries from `audit.proofs`, which records the keys whose value has an
-    /// authenticated author. An entry is stale if its key has since been overwritten or deleted.
-    /// Skips the keys that the audit log tracks.
+    /// Removes stale entries from `audit.proofs`, the set of keys whose value has an authenticated
+    /// author. An entry is stale once its key is overwritten or deleted. Checks only the keys
+    /// outside the prefixes that the audit log tracks.
     pub(super) fn drop_stale_proofs(&mut self, api: Api) {
         let proofs = self.audit.proofs[api as usize].clone();
 

@@ -46,8 +46,8 @@ pub(super) struct AuditRecord {
     pub(super) since: Option<u64>,
     /// The principal whose permissions are used to undo the change automatically if its rollout fails.
     pub(super) undo_as: Option<Principal>,
-    /// The keys whose previous values were written by an authenticated author. An undo marks the
-    /// restored values of these keys as authenticated again.
+    /// The keys whose previous values had an authenticated author. An undo restores that status
+    /// along with each value. Hosts require it before they run a hook that is defined in a key.
     pub(super) proven_before: BTreeSet<ByteString>,
 }
 

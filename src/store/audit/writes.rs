@@ -18,7 +18,7 @@ use crate::store::tree::reserved;
 use crate::store::{Command, CommandId, Error, Event, Outcome, Path, Stamped, Store};
 
 impl Store {
-    /// Returns whether a v2 command may change a key whose changes the audit log records.
+    /// Returns whether a v2 command might write to a key that the audit log tracks.
     #[inline]
     pub(crate) fn is_tracked_command(&self, command: &Command) -> bool {
         !self.audit.tracked(Api::V2).is_empty() && self.reaches_tracked_path(command)
@@ -27,12 +27,12 @@ impl Store {
     fn reaches_tracked_path(&self, mut command: &Command) -> bool {
         let tracked = self.audit.tracked(Api::V2);
         let is_within = |path: &Path| tracked.find(path.text().as_bytes()).is_some();
-        // Check whether `path` is inside a prefix that the change history tracks, or is an ancestor
-        // of one.
+        // Check whether `path` is inside a prefix that the audit log tracks, or is an ancestor of
+        // such a prefix.
         //
-        // The ancestor test compares bytes, so it wrongly treats `/a` as an ancestor of `/ab`. A
-        // false match is harmless. Its only effect is that the write's Raft entry names the author,
-        // as the entries of tracked writes do.
+        // The ancestor test compares bytes, so it wrongly treats `/a` as an ancestor of `/ab`. That
+        // is harmless: the write's Raft entry then merely carries an author that the audit log does
+        // not need.
         let overlaps = |path: &Path| {
             let key = path.text().as_bytes();
             is_within(path)

@@ -30,7 +30,7 @@ mod kind {
     pub(super) const RECORD_TOKEN: u8 = 10;
 }
 
-/// Encodes a change to the enrolled hosts as the body of a log entry.
+/// Encodes a change to the enrolled hosts as the body of a Raft log entry.
 pub(crate) fn encode_host_change(change: &HostChange) -> Bytes {
     let mut body = vec![CHANGE_HOSTS];
     let out = &mut body;

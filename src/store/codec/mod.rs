@@ -90,13 +90,13 @@ pub fn decode_command(body: &[u8]) -> Result<Command, Malformed> {
     Ok(command)
 }
 
-/// Decodes a log entry that holds a [`Command`]. The decoded values are slices of `bytes`; the
+/// Decodes a Raft log entry that holds a [`Command`]. The decoded values are slices of `bytes`; the
 /// store copies a value when it needs to keep it.
 ///
 /// # Errors
 ///
-/// [`Malformed`]: the bytes are not a valid log entry, or the entry is not a plain command of
-/// cluster version 1.
+/// [`Malformed`]: the bytes are not a valid entry, or hold a variant other than
+/// `LogEntry::Command`.
 pub fn decode_stamped(bytes: &Bytes) -> Result<Stamped, Malformed> {
     match decode_entry(bytes)? {
         LogEntry::Command(stamped) => Ok(stamped),
@@ -537,7 +537,6 @@ pub(super) fn put_member(out: &mut Vec<u8>, member: &Member) {
     }
 }
 
-/// Decodes a member written by `put_member`.
 pub(super) fn member(reader: &mut Reader<'_>) -> Result<Member, Malformed> {
     Ok(Member {
         id: reader.member_id()?,

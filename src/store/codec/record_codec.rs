@@ -162,8 +162,8 @@ pub(crate) fn encode_record_change(change: &Change) -> Bytes {
     body.into()
 }
 
-/// Decodes a change to the rollout and drain records. `fields` is the log entry's body without its
-/// leading type tag.
+/// Decodes a change to the rollout and drain records. `fields` is the Raft log entry's body without
+/// its leading type tag.
 pub(super) fn decode_record_change(fields: &[u8]) -> Result<Change, Malformed> {
     let mut all = Reader::new(fields);
     let reader = &mut all;

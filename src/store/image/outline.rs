@@ -4,7 +4,6 @@
 use crate::store::mvcc::Revision;
 use crate::store::{Path, Store, reserved};
 
-/// A summary of a store: its index, revision, members and key counts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outline {
     pub(crate) index: u64,

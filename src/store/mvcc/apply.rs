@@ -41,11 +41,12 @@ impl Store {
         })
     }
 
-    /// Authorizes and executes a read-only operation.
+    /// Authorizes and executes a read-only operation, without going through the Raft log.
     ///
     /// # Errors
     ///
-    /// The errors that `op` would get if it went through the log, and [`Error::PermissionDenied`] if `op` is not read-only.
+    /// - [`Error::PermissionDenied`]: the caller lacks permission, or `op` contains a write.
+    /// - Any error that `op` would get if it were applied from the Raft log.
     pub(crate) fn read_v3_for(&self, caller: &Principal, op: &Op) -> Result<OpResult, Error> {
         if !self.permits(&self.rights(caller)?, op) || !op.is_read_only() {
             return Err(Error::PermissionDenied);

@@ -72,8 +72,10 @@ impl Store {
             Op::Put(put) => {
                 rights.permits_key(Write, &put.key)
                     && (!put.prev_kv || rights.permits_key(Read, &put.key))
-                    // Require write access to all keys of the lease. Otherwise the caller could attach a key that the
-                    // lease's owner may not write, and the owner could then neither renew nor revoke the lease.
+                    // Require write access to all keys that are already attached to the lease.
+                    // Renewing or revoking a lease needs write access to all its keys. Without this
+                    // check, the caller could lock out the lease's owner by attaching a key that
+                    // the owner may not write.
                     && self.permits_lease(rights, Write, put.lease)
             }
             Op::Delete(delete) => {

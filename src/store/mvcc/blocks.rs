@@ -32,10 +32,10 @@ pub(super) struct Block<T> {
 }
 
 impl<T> Blocks<T> {
-    /// Adds the next revision, which has `count` changes.
+    /// Adds `revision`, which has `count` key changes, to the end of the history.
     pub(super) fn add(&mut self, revision: i64, count: usize) {
-        // Give a revision with many changes its own block. A watch from that revision then starts
-        // at a block boundary, where it can use a binary search instead of a linear scan.
+        // Give a revision with many changes its own block. A watch scans changes one by one until
+        // it reaches the start of a block, and can use a binary search only from there.
         if count >= BLOCK_CHANGES {
             self.close(revision - 1);
         }

@@ -1,4 +1,4 @@
-//! The encoding of v3 commands in the log and between members.
+//! The encoding of v3 commands, for the Raft log and for messages between members.
 
 use std::sync::Arc;
 
@@ -71,7 +71,8 @@ pub(crate) fn encode_for(caller: &Principal, operation: &Operation) -> Bytes {
     body.into()
 }
 
-/// Decodes a v3 operation and its caller from the body of a log entry. Trailing bytes are an error.
+/// Decodes a v3 operation and its caller from the body of a Raft log entry. Trailing bytes are an
+/// error.
 pub(in crate::store) fn decode(mut reader: Reader<'_>) -> Result<Submission, Malformed> {
     reader.byte()?;
     let caller = caller(&mut reader)?;

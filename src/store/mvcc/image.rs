@@ -192,8 +192,8 @@ pub(in crate::store) struct Decoder {
     last: u8,
     /// The changes decoded so far for the most recent revision.
     changes: Vec<Arc<KeyValue>>,
-    /// The key and lease counts, set if the snapshot is only being verified. Key versions and
-    /// leases are then hashed and counted, but not stored.
+    /// The counts of keys and leases. If set, the decoder only verifies the snapshot: it hashes and
+    /// counts key versions and leases, but does not store them.
     pub(in crate::store) tally: Option<Tally>,
 }
 
@@ -202,9 +202,8 @@ pub(in crate::store) struct Decoder {
 pub(in crate::store) struct Tally {
     pub(in crate::store) keys: usize,
     pub(in crate::store) leases: usize,
-    /// The keys already counted for a put at revision `Keyspace::swept`, up to which compaction has
-    /// freed the history. The set keeps a key with several puts at that revision from being counted
-    /// twice.
+    /// The keys counted so far at revision `Keyspace::swept`, where the retained history begins. A
+    /// key can have several puts in that revision, and must be counted only once.
     put_at_sweep: BTreeSet<Bytes>,
 }
 

@@ -13,7 +13,7 @@ use super::{Error, KeyRange, LeaseId};
 use crate::store::ClusterTime;
 use crate::store::encoding::hash;
 
-/// The number of a change to the v3 keyspace. It is a signed integer, as in etcd's API.
+/// The sequence number of a change to the v3 keyspace. It is a signed integer, as in etcd's API.
 pub type Revision = i64;
 
 /// The approximate memory overhead of one key version, in bytes. The quota counts it in addition to
@@ -290,9 +290,9 @@ impl Keyspace {
         self.swept >= revision
     }
 
-    /// Returns the number of changes after `revision`, in whole batches of `SWEEP_CHANGES`.
-    /// [`Keyspace::sweep`] frees compacted key versions one batch at a time, so this is the number
-    /// of sweeps needed to keep pace with those changes.
+    /// Returns how many calls of [`Keyspace::sweep`] are needed to keep pace with the changes after
+    /// `revision`, rounded down. Each call frees the compacted key versions of about
+    /// `SWEEP_CHANGES` changes.
     pub(crate) fn count_sweep_steps(&self, revision: Revision) -> usize {
         let later = self.changes.range(revision + 1..);
         later.map(|(_, changes)| changes.len()).sum::<usize>() / SWEEP_CHANGES

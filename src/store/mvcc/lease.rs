@@ -26,8 +26,8 @@ pub(crate) struct Lease {
     /// The granted TTL, in seconds.
     pub(crate) ttl: i64,
     pub(crate) deadline: ClusterTime,
-    /// Whether a leader change has restarted the TTL since the last renewal. If so, further leader
-    /// changes do not restart it.
+    /// Whether a leader change has restarted the TTL since the last renewal. That happens at most
+    /// once per renewal, so that repeated elections cannot keep a dead client's lease alive.
     pub(super) is_extended: bool,
 }
 

@@ -137,8 +137,9 @@ impl Range {
         } else if is_key_order || self.sort_order == SortOrder::None && !has_filter {
             // Collect one key beyond the limit, to tell whether the response must set `more`.
             //
-            // This branch also covers a request with a sort target, but no sort order or filter. As
-            // in etcd, its keys are then truncated before they are sorted.
+            // This branch also covers a request that sets `sort_target`, but neither `sort_order`
+            // nor a revision filter. As in etcd, the limit is then applied before the keys are
+            // sorted.
             limit.saturating_add(1)
         } else {
             usize::MAX

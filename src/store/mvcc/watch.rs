@@ -16,8 +16,8 @@ const SCAN_CHANGES: usize = 1000;
 /// Soft limit on the bytes of events in one watch response. The response ends at the next revision boundary.
 const RESPONSE_BYTES: usize = 256 << 10;
 
-/// The cost of one binary search for a watch's keys in a block of history, expressed as a number of
-/// examined changes. This cost and the changes found both count towards the limit `SCAN_CHANGES`.
+/// The cost of one binary search for a watch's keys in a block of history. A scan is limited to
+/// `SCAN_CHANGES` changes, and each search counts as this many, plus the changes that it finds.
 const SEARCH_CHANGES: usize = 20;
 
 /// The parameters with which a client creates a v3 watch, corresponding to etcd's
@@ -75,7 +75,8 @@ pub struct WatchStream {
     /// The watches with unread changes, in the order in which they are served.
     behind: VecDeque<WatchId>,
     next_id: WatchId,
-    /// The revision of the pending progress request. Later events are held back until the progress notification is sent.
+    /// The revision that the pending progress notification will report. Later events are held back
+    /// until that notification is sent.
     progress: Option<Revision>,
     /// The number of watches that have caught up to the revision in `progress`, and are paused
     /// until the client is sent its progress notification. They are the last entries of `behind`.
@@ -115,8 +116,7 @@ impl WatchStream {
         }
     }
 
-    /// Creates a watch, and returns its id. `latest` is the member's current keyspace, here and in
-    /// the other methods.
+    /// Creates a watch, and returns its id. `latest` is the member's current keyspace.
     ///
     /// # Errors
     ///
@@ -161,9 +161,9 @@ impl WatchStream {
         self.watches.insert(id, watch);
 
         if self.progress.is_some() {
-            // Make the pending progress notification report the current revision. A client that
-            // reconnects resumes all its watches from the reported revision. With an older
-            // revision, the new watch would then get events from before its creation.
+            // Update the pending progress notification to the current revision. A client that
+            // reconnects resumes all its watches from the notification's revision. If that revision
+            // predated the new watch, the watch would get events from before its creation.
             self.request_progress(latest);
         }
         Ok(id)
@@ -217,19 +217,18 @@ impl WatchStream {
         !self.behind.is_empty() || self.progress.is_some()
     }
 
-    /// Scans a limited number of changes for the next watch that is behind, and returns the
-    /// response to send, if any. Even after `None`, more work may remain: see
-    /// [`WatchStream::has_backlog`].
+    /// Advances the next lagging watch by a limited number of changes, and returns the response to
+    /// send, if any. Even after `None`, more work may remain: see [`WatchStream::has_backlog`].
     ///
-    /// `synced` must be the keyspace from the last [`WatchStream::sync`], and no other method may
-    /// have been called since.
+    /// `synced` must be the keyspace that the last [`WatchStream::sync`] returned, and no other
+    /// method may have been called since.
     pub fn next_notice(&mut self, synced: &Keyspace) -> Option<Notice> {
         if self.waiting >= self.behind.len() {
             self.waiting = 0;
             let revision = self.progress.take()?;
-            // Send no progress notification if any watch starts at a future revision. After a
-            // reconnect, the client would resume that watch from `revision`, and get events from
-            // before the start that it asked for.
+            // Drop the progress notification if any watch starts at a future revision. A client
+            // that reconnects resumes its watches from the last notified revision, so that watch
+            // would then get events from before its requested start.
             let has_begun = |watch: &Watch| watch.spec.start <= revision + 1;
             return (self.watches.values().all(has_begun)).then_some(Notice::Progress(revision));
         }
@@ -431,7 +430,7 @@ pub(super) mod tests {
         }
     }
 
-    /// Returns the changes that `watch` receives from revision `next` to `last`, and the number of
+    /// Returns the changes that `watch` receives for the revisions `next..=last`, and the number of
     /// changes scanned to find them.
     fn catch_up(
         watch: &Watch,

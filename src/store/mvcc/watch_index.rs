@@ -18,16 +18,17 @@ const RETAINED_FOR: Duration = Duration::from_secs(5);
 /// retained for stalled streams.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// The comparison budget per watch and per change, when a batch of changes is matched against the
-/// watches. Matching starts with a linear search. After `TESTS_MAX * (watches + changes so far)`
-/// comparisons, it sorts the remaining changes and switches to binary search.
+/// The factor that limits linear search when a batch of changes is matched against the watches.
+/// After `TESTS_MAX * (watches + changes so far)` comparisons, the remaining changes are sorted and
+/// matched by binary search.
 const TESTS_MAX: usize = 8;
 
 /// The id of a watch within its stream.
 pub type WatchId = i64;
 
-/// An index of a member's v3 watches by key range. It queues no events. Instead, it marks each
-/// affected watch with its first unseen revision, and the watch reads the changes itself.
+/// An index of a member's v3 watches by key range. It queues no events. When a key changes, it only
+/// records the revision from which each affected watch must catch up. The watch then reads the
+/// changes from the store.
 #[derive(Default)]
 pub struct WatchIndex(Mutex<Index>);
 
@@ -72,8 +73,8 @@ struct Marks {
     /// The time at which the stream last checked for changes and found some to process. `None`
     /// while the stream is idle. Used to detect a stalled stream.
     busy_since: Option<Duration>,
-    /// Copies of the keyspace from before a compaction, from which this stream may still read
-    /// compacted changes.
+    /// Copies of the keyspace from before a compaction. They let this stream's lagging watches read
+    /// the changes that the compaction removed.
     retained: Vec<Weak<Keyspace>>,
 }
 
@@ -96,8 +97,8 @@ impl WatchIndex {
     }
 
     /// Keeps a copy of the keyspace `latest` before its compacted changes are freed, so that watch
-    /// streams can still deliver them. Without the copy, streams would miss changes that a lagging
-    /// member applies and compacts in one batch.
+    /// streams can still deliver them. A lagging member may apply a change and its compaction in
+    /// one batch, before any stream has read the change.
     ///
     /// A stream does not get the copy if its client has left a response unread for `STALLED_AFTER`.
     pub(crate) fn retain_before_sweep(&self, latest: &Keyspace) {
@@ -253,9 +254,9 @@ impl Index {
         std::mem::take(&mut marks.first_unseen)
     }
 
-    /// Returns a copy of the keyspace from which a lagging watch on `stream` can read the changes
-    /// of `revision`, although they have been compacted. Returns `None` if no copy with that
-    /// revision was kept for the stream.
+    /// Returns a copy of the keyspace from before a compaction, so that a lagging watch on `stream`
+    /// can still read the changes of `revision`. Returns `None` if the stream has no copy with that
+    /// revision.
     pub(super) fn find_retained(
         &self,
         stream: StreamId,

@@ -39,7 +39,7 @@ impl Alarm {
         }
     }
 
-    /// Returns the number that encodes the alarm in the log.
+    /// Returns the byte that encodes the alarm in the Raft log and in snapshots.
     pub(crate) fn number(self) -> u8 {
         self as u8
     }

@@ -5,8 +5,8 @@ use imbl::OrdMap;
 use crate::cluster::MemberId;
 use crate::store::CommandId;
 
-/// The maximum number of sequence number ranges per member. The ranges record which of the member's
-/// commands were applied, so that none is applied twice.
+/// The maximum number of ranges kept per member. Each range holds consecutive sequence numbers of
+/// applied commands, so that duplicates can be detected.
 ///
 /// Above the limit, the two oldest ranges are merged, so the numbers between them count as applied
 /// too. If a command with one of those numbers arrives later, it is dropped as a duplicate.
@@ -44,7 +44,7 @@ impl Applied {
         new
     }
 
-    /// Returns whether the command `id` must be skipped, normally because it was already applied.
+    /// Returns whether the command `id` counts as already applied, and so must be skipped.
     pub(crate) fn contains(&self, id: CommandId) -> bool {
         let runs = self.members.get(&id.member);
         let run = runs.and_then(|runs| runs.get_prev(&id.sequence));
@@ -137,8 +137,8 @@ fn insert(runs: &mut Runs, number: u64) -> bool {
     true
 }
 
-/// Returns whether `runs` covers every sequence number. The store uses this full range to mark a
-/// member as removed.
+/// Returns whether `runs` covers every sequence number. The store marks a member as removed by
+/// recording all of that member's possible sequence numbers as applied.
 fn is_all(runs: &Runs) -> bool {
     runs.get(&0) == Some(&u64::MAX)
 }

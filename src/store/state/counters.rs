@@ -47,8 +47,8 @@ pub struct Counts {
     pub gets_fail: u64,
     /// Unconditional writes that succeeded.
     pub sets_success: u64,
-    /// Unconditional writes that failed. As in etcd 0.4, an attempt to create a key below a file
-    /// also counts here.
+    /// Unconditional writes that failed. As in etcd 0.4, an attempt to create a key below a
+    /// non-directory key also counts here.
     pub sets_fail: u64,
     /// Unconditional deletions that succeeded. A recursive deletion counts once.
     pub delete_success: u64,

@@ -99,9 +99,8 @@ impl IdempotencyCache {
         self.cache(request, hash);
     }
 
-    /// Returns whether `request`, which was read from a snapshot, may be cached next. Its
-    /// idempotency key must not be cached yet, and it must not be older than the last request in
-    /// its queue.
+    /// Returns whether `request` is valid as the next request read from a snapshot. Its idempotency
+    /// key must be new, and the requests in its queue must stay in chronological order.
     pub(crate) fn is_next(&self, request: &AnsweredRequest) -> bool {
         let last = self.queues[self.queue_of(request)].by_age.back();
         last.is_none_or(|(last, _)| last.time <= request.time) && self.find(&request.key).is_none()
@@ -180,8 +179,8 @@ impl Responses {
     }
 }
 
-/// Returns the size in bytes of a remembered request, including its result. Every member computes
-/// the same size.
+/// Returns the estimated size in bytes of a request in the idempotency cache, including its result.
+/// Every member computes the same size.
 fn size(request: &AnsweredRequest) -> usize {
     let answer = match &request.result {
         Ok(outcome) => outcome.events().iter().map(|event| cost(event)).sum(),

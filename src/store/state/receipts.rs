@@ -98,8 +98,8 @@ impl Receipts {
         }
     }
 
-    /// Returns whether the maximum number of idempotency keys is remembered. If so, no new key can
-    /// be recorded.
+    /// Returns whether `RECEIPTS_MAX` is reached, so that no further idempotency key can be
+    /// recorded.
     pub(crate) fn is_full(&self) -> bool {
         self.by_age.len() >= RECEIPTS_MAX
     }

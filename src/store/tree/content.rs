@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-/// A key's value in the tree or in an event. This is an `Arc` rather than [`Bytes`], which is twice
-/// as large and can keep a bigger shared buffer in memory.
+/// A key's value in the tree or in an event. [`Bytes`] is not used, because its handle is twice as
+/// large, and a small slice can keep a large buffer in memory.
 pub type Value = Arc<[u8]>;
 
 /// The kind of node that a write creates: a file with a value, or a directory.

@@ -9,14 +9,15 @@ use super::walk::Shown;
 use crate::access::{Rules, Subject};
 use crate::store::{ClusterTime, NodeView, Path, Step, Walk};
 
-/// A cheap handle to the node that a read found. Create it under the store's lock, and list it after releasing the lock.
+/// A cheap handle to the node that a read found. Create it under the store's lock, and call `walk`
+/// or `listing` after releasing the lock.
 pub struct FoundNode {
     path: Path,
     node: Node,
     /// A snapshot of the tree at the time of the read, if the node is a directory.
     tree: Option<OrdMap<Path, Node>>,
-    /// The filter that decides whether the listing includes hidden keys, and that omits keys the
-    /// caller may not read.
+    /// The filter for the listing. It omits keys that the caller may not read, and includes hidden
+    /// keys only on request.
     shown: Shown,
 }
 

@@ -50,7 +50,6 @@ impl Totals {
 }
 
 impl Tree {
-    /// Creates a tree with only the root.
     pub(super) fn new() -> Self {
         Self {
             nodes: OrdMap::unit(Path::root(), Node::directory(0)),
@@ -199,7 +198,8 @@ impl Tree {
 
     /// Returns the earliest time after `time` at which a node expires.
     pub(super) fn next_deadline_after(&self, time: ClusterTime) -> Option<ClusterTime> {
-        // Use the root in the bound, because it sorts before every other key with the same deadline.
+        // `deadlines` is sorted by time, and then by path. Start the search at the root path, which
+        // sorts first, so that no node is skipped.
         let least = (time.plus(Duration::from_nanos(1)), Path::root());
         let (deadline, _) = self.deadlines.range(least..).next()?;
         Some(*deadline)

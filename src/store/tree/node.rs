@@ -16,7 +16,6 @@ pub(crate) struct Node {
     /// The store index of the node's last change. A directory keeps its initial index, even if its
     /// TTL or its children change.
     pub(crate) modified: u64,
-    /// The time at which the node expires.
     pub(crate) deadline: Option<ClusterTime>,
 }
 
@@ -34,7 +33,7 @@ impl Node {
         }
     }
 
-    /// Creates a permanent directory at the store index `index`.
+    /// Creates a directory without a TTL. `index` becomes its `createdIndex` and `modifiedIndex`.
     pub(crate) fn directory(index: u64) -> Self {
         Self::new(&Content::Directory, index, None)
     }

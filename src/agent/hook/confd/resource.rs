@@ -226,7 +226,8 @@ impl Resource {
             .map(|key| clean(&format!("{}/{key}", self.prefix)))
     }
 
-    /// Returns the keys to watch. If the resource has more than `KEYS_MAX` keys, their ancestors are used instead.
+    /// Returns the keys for the converted hook to watch. While there are more than `KEYS_MAX`,
+    /// replaces the deepest keys with their ancestors.
     fn list_hook_keys(&self) -> Vec<String> {
         let mut keys = keep_outermost(self.full_keys());
         if keys.is_empty() {

@@ -58,7 +58,8 @@ pub(super) fn scan(mut rest: &str) -> Vec<Piece<'_>> {
     pieces
 }
 
-/// Returns the offset of the `}}` that ends an action, skipping quoted strings and comments.
+/// Returns the offset of the `}}` that closes a Go template action, `{{ ... }}`. Ignores any `}}`
+/// inside a quoted string or a comment.
 fn find_end(text: &str) -> Option<usize> {
     let comment = text.trim_start_matches(['-', ' ', '\t', '\n']);
     if comment.starts_with("/*") {

@@ -382,11 +382,11 @@ impl Translation {
         }
     }
 
-    /// Forbids later reads of the variable `list`, which the confd template has just sorted or
-    /// reversed. confd reorders the list in place but the Jinja translation does not, so those
-    /// reads would give different results.
+    /// Marks the variable `list` as unusable after the confd template has sorted or reversed it.
+    /// confd reorders the list in place, but the Jinja translation reorders a copy, so a later read
+    /// of the variable would give a different result.
     ///
-    /// Returns false if the list might still be read unnoticed, for example in the next loop
+    /// Returns false if the mark would miss some later reads, such as those in the next loop
     /// iteration. The caller must then refuse to translate the sort or reversal.
     fn invalidate_list(&mut self, list: &Expression) -> bool {
         let Expression::Variable(name) = list else {

@@ -1,5 +1,5 @@
-//! Type checks and conversions for the values in converted confd templates. As in Go, a value of
-//! the wrong type is an error and is never converted implicitly.
+//! Typed access to the values in a template that was translated from confd. As in Go, a value of
+//! the wrong type is an error, and is never coerced.
 
 use std::sync::Arc;
 
@@ -30,7 +30,6 @@ impl Object for Pair {
     }
 }
 
-/// Returns the error for a value that does not have the `expected` type.
 pub(super) fn mismatch(expected: &str, found: &Value) -> Error {
     if found.is_undefined() {
         return ErrorKind::UndefinedError.into();

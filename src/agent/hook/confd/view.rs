@@ -1,7 +1,8 @@
 //! Implements the `confd` object, through which a converted template calls confd's functions.
 //!
-//! As in confd, a template sees only keys that have a value and are below the resource's `keys`.
-//! The resource's prefix is stripped from their names.
+//! In confd, each template has a configuration file (its *resource*) with the settings `keys` and
+//! `prefix`. The template sees only the keys below `keys` that have a value, with `prefix` stripped
+//! from their names. This object behaves in the same way.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -184,10 +185,11 @@ impl View {
         charge_scan(state, scanned).map(|()| names)
     }
 
-    /// Returns the subdirectories of `key` that lead to a watched key, such as `b` for `/a` if
-    /// `/a/b/c` is watched.
+    /// Returns the subdirectories of `key` that are ancestors of a watched key. For example, if
+    /// `/a/b/c` is watched and `key` is `/a`, returns `b`.
     ///
-    /// They are derived from the key names, because the tree has no nodes above the watched keys.
+    /// The names come from the watched keys' paths, because the tree has no nodes above the watched
+    /// keys.
     fn list_unwatched(&self, key: &str, scanned: &mut usize) -> Vec<String> {
         let directory = format!("{}/", clean(&format!("{}{key}", self.prefix)));
 

@@ -65,7 +65,7 @@ impl Writer {
 }
 
 /// Quotes `text` as a Jinja string literal. Appends `| safe` if the text has control characters,
-/// because the template engine refuses to print them without it.
+/// because the template engine prints those only in a string that is marked as safe.
 pub(super) fn quote(text: &str) -> String {
     let escapes = [
         ('\\', r"\\"),

@@ -31,13 +31,15 @@ const ATTEMPTS_MAX: usize = 6;
 /// The keys and events that an event hook reads to find the changes that its watch has missed.
 pub(super) struct CatchUp {
     pub(super) listing: Listing,
-    /// The missed v2 events that could still be read from the member's history, up to the index of
-    /// `listing`. Their keys are skipped when changes are derived from `listing`, so that no change
-    /// is reported twice.
+    /// The missed v2 events that the member's history still holds, up to the index of `listing`.
+    /// Older changes are inferred from `listing`. That inference skips the keys in these events, so
+    /// that no change is reported twice.
     pub(super) events: Vec<Item>,
-    /// Whether `listing.exempt`, the set of keys to skip, is known to include every v3 key for
-    /// which the hook has already handled a newer value than the listed one. If false, the newer
-    /// changes must run again, so that the command sees the newest values last.
+    /// Whether `listing.exempt`, the set of keys to skip, is known to be complete. Used only in v3.
+    ///
+    /// The hook may have already handled changes that are newer than `listing`, and should skip
+    /// their keys. If the set may lack some of those keys, the hook repeats the newer changes, so
+    /// that its command sees the newest values last.
     pub(super) exempts_ahead: bool,
 }
 
@@ -52,12 +54,12 @@ pub(super) async fn list(
     exempt_unreadable(client, subject, ledger, listing).await
 }
 
-/// Reads what the hook needs to catch up after a member has discarded events that the watch had yet
-/// to deliver. The result is a listing of the keys, from which the missed changes are derived. In
-/// v2, it also has the missed events that the member still holds.
+/// Lists the keys, so that a hook whose watch has fallen behind the member's event history can work
+/// out which changes it missed. In v2, also returns those missed events that are still in the
+/// history.
 ///
-/// `oldest` is the oldest index or revision that the member retains, if known. Returns `None` if a
-/// v3 compaction has since removed `oldest` too.
+/// `oldest` is the oldest index or revision in the history, if known. Returns `None` if a v3
+/// compaction has since removed `oldest` too.
 pub(super) async fn read(
     client: &Arc<Client>,
     subject: &Subject,
@@ -85,13 +87,13 @@ pub(super) async fn read(
                             listing.exempt.extend(keys?);
                             exempts_ahead = true;
                         }
-                        // `read_keys_ahead` has timed out, which happens if an event that it waits
-                        // for is no longer readable. Ask the ledger instead for the keys that the
-                        // hook has handled at a revision newer than the listing.
+                        // `read_keys_ahead` times out if an event that it waits for is no longer
+                        // readable. Fall back to `ledger`, which records the last revision that the
+                        // hook has handled for each key.
                         //
-                        // Add those keys to `listing.exempt`, so that the hook's command never runs
-                        // with their older values from the listing. The command may still be
-                        // repeated for their newer changes.
+                        // If that revision is newer than the listing, add the key to
+                        // `listing.exempt`, so that the hook's command never runs with the key's
+                        // older value. The command may still be repeated for the newer change.
                         Err(_) => {
                             let known = ledger.known().iter();
                             let later = known.filter(|(_, version)| version.index > revision);
@@ -124,9 +126,9 @@ pub(super) async fn read(
     }))
 }
 
-/// Returns the v3 keys for which the hook has already handled a change newer than `reached`, the
-/// revision at which the caller has listed the keys. The caller must skip them, or the hook's
-/// command would run with outdated values.
+/// Returns the v3 keys that are outdated in the caller's listing, which was read at revision
+/// `reached`. For these keys, the hook has already handled a newer change. The caller must skip
+/// them, or the hook's command would run with old values.
 ///
 /// Finds the keys by replaying the event history, because `ledger` does not record the names of
 /// deleted keys.
@@ -172,12 +174,12 @@ pub(super) async fn audit(
         return Ok(listing);
     }
 
-    // `pending` holds the keys that the hook knows, but that have since been deleted. The watch may
-    // still deliver deletions after index `handled`. Find those in the history, and add their keys
-    // to `listing.exempt`, so that they are not reported as missed.
+    // `pending` holds the keys that were deleted since the hook last saw them. If a key was deleted
+    // after index `handled`, the watch may still deliver that event. Find those keys in the
+    // history, and add them to `listing.exempt`, so that their deletion is not reported as missed.
     //
-    // If the history is unreadable, exempt all of `pending`. No deletion is lost, because the watch
-    // then fails too, and the hook rereads all keys.
+    // If the history is unreadable, add all of `pending`. That is safe, because the watch then
+    // fails too, and the hook rereads all keys.
     if subject.api == Api::V3 {
         if let Ok(range) = v3::read(client, subject, handled).await
             && range.coverage == listing.coverage

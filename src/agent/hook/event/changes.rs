@@ -44,9 +44,9 @@ impl Batch {
 
 /// Converts v3 events to a batch. `events` must hold whole revisions.
 ///
-/// Each event gets a number within its revision (`place`), under which the state file records it as
-/// handled. Number 0 is reserved for the watched key itself, and the keys below it count from 1.
-/// Their numbers thus stay the same whether or not the user may read the watched key.
+/// Each event gets a number within its revision (`place`), so that the state file can record which
+/// events were handled. The watched key itself always gets 0, and the keys below it count from 1.
+/// The numbers thus stay the same if the user gains or loses read access to the watched key.
 fn from_events(events: &[proto::Event], subject: &Subject) -> Batch {
     let mut items = Vec::new();
     let mut omitted = Vec::new();

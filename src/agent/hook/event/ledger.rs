@@ -29,7 +29,8 @@ pub(crate) type KnownKeys = BTreeMap<String, Version>;
 /// A version of a key, identified by its modification index and value digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Version {
-    /// The key's modification index, or 0 if the key was last seen in a previous cluster.
+    /// The key's modification index. It is 0 if the cluster has been replaced, and this version is
+    /// known only from the old cluster.
     pub(crate) index: u64,
     /// The digest of the key's value. `None` for a directory, and in state files of earlier releases.
     pub(crate) digest: Option<u64>,
@@ -146,7 +147,6 @@ impl Ledger {
         }
     }
 
-    /// Sets the ID of the cluster that the ledger's indices belong to.
     #[must_use]
     pub(crate) fn in_cluster(self, cluster: Option<String>) -> Self {
         Self { cluster, ..self }
@@ -176,9 +176,10 @@ impl Ledger {
         self.known.extend(kept);
     }
 
-    /// Returns whether some recorded keys may come from a cluster that has since been replaced.
-    /// Index 0 indicates this, because `move_to` resets the indices after a replacement. The caller
-    /// must then list the keys to learn which of them still exist.
+    /// Returns whether some recorded keys may come from a cluster that has since been replaced. If
+    /// so, the caller must list the keys to learn which of them still exist.
+    ///
+    /// Tests for index 0, because `move_to` resets the indices to 0 when the cluster is replaced.
     pub(crate) fn has_keys_of_another(&self) -> bool {
         self.handled == 0 || self.known.values().any(|version| version.index == 0)
     }
@@ -194,7 +195,8 @@ impl Ledger {
         self.above.iter().copied()
     }
 
-    /// Returns the handled events of partly handled v3 revisions, as (revision, event number within the revision).
+    /// Returns which events the hook has handled in the v3 revisions that it has only partly
+    /// processed. Each pair is a revision and the event's number within that revision.
     pub(crate) fn places(&self) -> &BTreeSet<(u64, u64)> {
         &self.places
     }
@@ -270,7 +272,8 @@ impl Ledger {
         self.above.contains(&item.position) || item.place.is_some_and(is_handled)
     }
 
-    /// Forgets which changes were handled out of order, so that their commands run again.
+    /// Forgets which changes were handled ahead of older changes, so that the hook's command runs
+    /// for them again.
     pub(super) fn forget_ahead(&mut self) {
         self.above.clear();
         self.places.clear();
@@ -330,7 +333,8 @@ impl Ledger {
             .then(|| KeyUpdate::Set(parent.to_owned(), change.event.node.modified_index.into()))
     }
 
-    /// Applies `update` to the list of existing keys. Does not mark any change as handled.
+    /// Applies `update` to `self.known`, the hook's record of which keys exist. Does not mark any
+    /// change as handled.
     pub(crate) fn apply(&mut self, update: &KeyUpdate) {
         match update {
             KeyUpdate::Set(key, version) => {
@@ -357,8 +361,8 @@ impl Ledger {
         }
     }
 
-    /// Advances the index `handled` to just before the first pending change. Changes up to that
-    /// index no longer need individual records, so those are dropped.
+    /// Advances `handled`, the index up to which every change is handled, to just before the first
+    /// pending change. Then drops the entries of `above` and `places` that this index now covers.
     fn advance(&mut self) {
         let first_open = self.open.keys().next();
         self.handled = match first_open {

@@ -70,7 +70,6 @@ pub(crate) struct Job {
     pub(crate) failures: u32,
 }
 
-/// The queue's decision after a command has ended: the change is handled, has failed, or will be retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Completion {
     /// The command succeeded. Holds the changes that the run covered: several, if debouncing merged
@@ -79,7 +78,7 @@ pub(crate) enum Completion {
     /// The command failed, and has no retries left. Holds the changes that the run covered. The
     /// caller decides whether they count as handled.
     Failed(Vec<Item>),
-    /// The command runs again after this delay.
+    /// The command failed, and runs again after this delay.
     Retry(Duration),
 }
 

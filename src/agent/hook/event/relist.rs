@@ -135,8 +135,9 @@ impl Listing {
         listing
     }
 
-    /// Excludes keys whose names contain a NUL byte, because an environment variable cannot hold
-    /// such a name. These keys are reported neither as changed nor as deleted.
+    /// Removes the keys whose names contain a NUL byte from this listing, without reporting them as
+    /// deleted. The hook passes a key's name to its command in an environment variable, which
+    /// cannot hold a NUL.
     pub(super) fn omit_nul(&mut self, known: &KnownKeys) {
         let found = self
             .nodes
@@ -146,7 +147,6 @@ impl Listing {
             .extend(known.keys().filter(|key| key.contains('\0')).cloned());
     }
 
-    /// Returns the `known` keys that are absent from this listing, except those in `self.exempt`.
     pub(super) fn missing<'k>(
         &self,
         known: &'k KnownKeys,
@@ -156,9 +156,9 @@ impl Listing {
         known.keys().filter(is_missing)
     }
 
-    /// Marks the keys that `events` affect, so that comparing this listing with the known keys
-    /// yields no change for them. The hook handles `events` separately, and would otherwise see
-    /// those changes twice.
+    /// Adds the keys that `events` affect to `self.exempt`, so that they are skipped when this
+    /// listing is compared with `known`. The hook handles `events` separately, and would otherwise
+    /// see those changes twice.
     ///
     /// `events` must hold every v2 event from index `since` on.
     pub(super) fn exempt_changed(&mut self, known: &KnownKeys, since: u64, events: &[Item]) {
@@ -177,9 +177,9 @@ impl Listing {
                 .any(|(end, _)| removed.contains(&key[..end]))
         };
 
-        // Add the directories created at or after index `since` to `exempt`, so that they are not
-        // reported as missed changes. `changed` may lack them, because v2 creates a new key's
-        // parent directories without an event.
+        // Also mark the directories created at or after index `since`, so that they are not
+        // reported as missed changes. They may be absent from `events`, because v2 creates a new
+        // key's parent directories without an event.
         let nodes = self.nodes.values().map(|listed| &listed.node);
         let created = nodes.filter(|node| node.dir && node.modified_index >= since);
         self.exempt.extend(created.map(|node| node.key.clone()));
@@ -248,9 +248,9 @@ impl Listing {
         let mut items = self.changes(&KnownKeys::new(), Selection::All);
         items.retain(|item| {
             let node = &item.change.event.node;
-            // If a key has a TTL and still has its known value, treat it as unchanged even if its
-            // index is higher. A TTL refresh raises the index without a watch event, so the watch
-            // would not report the key.
+            // A TTL refresh raises a key's index, but produces no watch event. So count a key with
+            // a TTL as unchanged if its value is the same, even if its index is higher. If it
+            // counted as changed, the hook would get no event for that key.
             let is_known = |known: &Version| {
                 known.index == node.modified_index
                     || node.ttl.is_some() && known.digest == self.digest(node)

@@ -33,8 +33,8 @@ use crate::host::atomic_file;
 const FORMAT_V2: &str = "etcdctl exec-watch 1";
 const FORMAT_V3: &str = "etcdctl exec-watch 2";
 
-/// The prefix that marks a state file line as a digest, as in `{"key":"xxh3:..."}`. Such a line
-/// follows a key's line, and holds the digest of that key's value.
+/// The prefix of a value's digest in the state file. The digest has its own line,
+/// `{"key":"xxh3:..."}`, directly after the line that names the key.
 const DIGEST: &str = "xxh3:";
 
 /// The slack in the state file's length limit. The file is compacted when it has more than
@@ -56,7 +56,7 @@ struct Line {
     /// The index up to which every change is handled.
     #[serde(skip_serializing_if = "Option::is_none")]
     handled: Option<u64>,
-    /// The id of the cluster that the indices are from.
+    /// The id of the cluster to which the state file's indices belong.
     #[serde(skip_serializing_if = "Option::is_none")]
     cluster: Option<String>,
     /// The indices above `handled` whose changes were handled out of order.
@@ -175,8 +175,8 @@ impl EventStateFile {
         Ok((state, loaded))
     }
 
-    /// Returns whether the state file must be rewritten with [`Self::replace`] instead of appended
-    /// to. That is the case if the file has grown too long, or is not open.
+    /// Returns whether the state file has grown too long or is not open. If so, the caller must
+    /// rewrite the file with [`Self::replace`] instead of appending to it.
     pub(crate) fn is_long(&self, ledger: &Ledger) -> bool {
         self.file.is_none() || self.lines > SPARE_LINES + 4 * ledger.known().len()
     }

@@ -83,13 +83,12 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         return Ok((attributes, Some(acl)));
     }
 
-    // Copying the permissions of the link's target could give more users access. Either this
-    // process cannot give the new file the same owner, or the target is protected by private
-    // directories (`barriers`) that do not contain the new file. So omit the ACL, and narrow the
-    // mode.
+    // Omit the ACL and narrow the mode, because the permissions of the link's target could open the
+    // new file to more users. Either this process cannot give the new file the same owner, or the
+    // new file is outside the private directories (`barriers`) that protect the target.
     //
-    // If the target has an ACL, give access only to the owner. The target's group bits then hold
-    // the ACL mask, which may allow more than the group itself was granted.
+    // If the target has an ACL, give access only to the owner. With an ACL, the mode's group bits
+    // hold the ACL mask, which may allow more than the group itself was granted.
     if has_acl {
         attributes.mode &= !(GROUP | OTHERS);
     }
@@ -106,8 +105,8 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
     }
     if !can_keep_owner {
         // The file that replaces the symlink may belong to a different group than the link's
-        // target. Give "group" and "other" only the permissions that both had, so that nobody gains
-        // access.
+        // target. So that nobody gains access, set the mode bits for "group" and for "other" to the
+        // intersection of the two.
         let shared = attributes.mode & (attributes.mode >> 3) & OTHERS;
         attributes =
             Attributes::from_mode(attributes.mode & !(GROUP | OTHERS) | (shared << 3) | shared);

@@ -38,16 +38,16 @@ pub(crate) struct StatePlan {
     pub(crate) subject: Subject,
     /// The watched key that identifies the hook's rollout. It is normally `subject`.
     ///
-    /// An edit of the hook's definition can change `subject`, but the edit itself must be applied
-    /// in the old rollout. So if the version before the edit (`previous`) sets `rollout`, this is
-    /// `previous.subject`.
+    /// After an edit of the hook's definition, it is `previous.subject` if the previous definition
+    /// sets `rollout`. Hosts thus take turns in their existing rollout, even to apply an edit that
+    /// changes the watched key.
     pub(super) rollout_subject: Subject,
     /// The plan for the last definition of this hook that succeeded, kept for a rollback. Set only
     /// if the hook is defined in a key, and its definition has changed since that success.
     pub(super) previous: Option<Arc<StatePlan>>,
-    /// Whether this hook was started because the key that defines it changed. All hosts then start
-    /// the hook at once, so its first run must wait for a rollout turn, which a new hook may
-    /// otherwise skip.
+    /// Whether this hook was started because the key that defines it changed. A new hook's first
+    /// run can normally skip the rollout queue. In this case it must wait for a turn, because all
+    /// hosts start the hook at once.
     pub(in crate::agent::hook) is_from_change: bool,
     /// The watched keys other than `subject`, sorted.
     pub(super) more_keys: Vec<String>,
@@ -60,7 +60,7 @@ pub(crate) struct StatePlan {
     pub(crate) verify: Option<CommandSpec>,
     /// Whether the hook stops running after a failure (`on-failure: stop`).
     pub(super) stops: bool,
-    /// Whether a failure restores the last good files.
+    /// Whether the hook restores its last good files after a failure (`on-failure: rollback`).
     pub(super) rolls_back: bool,
     /// The number of hosts that may apply a change concurrently, or `None` without `rollout`.
     pub(crate) at_once: Option<u32>,
@@ -376,9 +376,8 @@ impl FilePlan {
         })
     }
 
-    /// Returns the paths whose parent directories must exist before the file can be written:
-    /// `dest`, and a path inside `check_dir` if that is set. Callers use only each path's parent,
-    /// so the file name inside `check_dir` is a placeholder.
+    /// Returns one path inside each directory that must exist before the file can be written:
+    /// `dest`, and a placeholder file name inside `check_dir` if that is set.
     pub(super) fn list_places(&self) -> impl Iterator<Item = PathBuf> {
         let checked = self
             .check_dir

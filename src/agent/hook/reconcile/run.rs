@@ -65,9 +65,9 @@ struct Run {
     guard: JoinSet<u8>,
     /// The channel that passes the latest rendered files to the `guard` task, which applies them.
     targets: watch::Sender<Option<Prepared>>,
-    /// The number of the latest request to reread the hook file and the keys, as made by `etcdctl
-    /// rollout wait`, for example. The `guard` task receives the number from the cluster, and sets
-    /// it here to trigger the reread.
+    /// The ID of the latest request to reread the hook file and the keys. Commands such as `etcdctl
+    /// rollout wait` make these requests. The `guard` task receives the ID from the cluster, and
+    /// sends it on this channel to trigger the reread.
     probe: watch::Sender<u64>,
 }
 
@@ -357,10 +357,10 @@ impl Run {
 
                 // Discard `prepared` if it was rendered from an outdated hook definition.
                 //
-                // Make an exception if `prepared.hold` is set, because that field tells the task
-                // that applies the files to pause while the hook's keys are missing. The outdated
-                // files do no harm then: a paused task applies no changes, and only restores lost
-                // files.
+                // Pass it on anyway if `prepared.hold` is set, which means that the cluster was
+                // replaced by one that lacks the hook's keys. The task that applies the files must
+                // see `hold` in order to pause. While paused, that task only restores lost files,
+                // so the outdated rendering does no harm.
                 if prepared.is_outdated && prepared.hold.is_none() {
                     self.schedule.succeed();
                     return None;
@@ -377,9 +377,9 @@ impl Run {
                 self.targets.send_replace(Some(prepared));
                 None
             }
-            // Rendering ended without a result. That is expected during shutdown, so keep running
-            // until the task that applies the files has finished. At any other time, exit with code
-            // 1.
+            // Rendering ended without a result. During shutdown, that is expected: return `None`,
+            // so that the task that applies the files can finish. At any other time, return exit
+            // code 1.
             Ok(None) => (*self.stage.borrow() < Stage::Stopping).then_some(1),
             Err(error) => {
                 // Exit with an error, because the task panicked or was aborted, which should never
@@ -492,9 +492,9 @@ impl Run {
     ///   seen by rereading the keys.
     /// - The index is too high, because a restore from backup has lowered the store's index.
     fn correct_confirmation(&mut self, state: &FeedState) {
-        // Render again if the watch has skipped an event (`overtaken`), so that the hook reports
-        // the event's index as applied. An announcer may be waiting for that report, even if its
-        // write changed no value.
+        // Render again if the watch has skipped an event, so that the hook reports the event's
+        // index (`overtaken`) as applied. An announcer may be waiting for that report, even if the
+        // announcer's write changed no value.
         let rendered = self.targets.borrow().as_ref().map(|last| last.index);
         if state.overtaken != self.seen.overtaken && rendered < Some(state.overtaken) {
             self.schedule.mark_changed(Instant::now());

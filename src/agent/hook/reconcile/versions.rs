@@ -127,12 +127,12 @@ impl StatePlan {
         self.previous = Some(Arc::new(previous));
     }
 
-    /// Returns whether the hook must restart to drop the rollout and rollback settings that it
-    /// inherited from its previous definition.
+    /// Returns whether an edited hook must now restart, to switch to its own rollout and rollback
+    /// settings.
     ///
-    /// The settings are inherited so that even an edit that removes them is applied in turns and
-    /// can be rolled back. They are needed only until the edited definition has succeeded on this
-    /// host.
+    /// Until the edit has succeeded on this host, the hook inherits those settings from its
+    /// previous definition. Even an edit that removes them is thus applied in turns, and can be
+    /// rolled back.
     pub(super) fn has_finished_transition(&self, record: &RenderRecord) -> bool {
         let has_inherited = self.at_once != self.hook.at_once
             || self.rolls_back != self.hook.rolls_back
@@ -181,9 +181,9 @@ impl StatePlan {
         match record.hook.as_ref().map(|passed| passed.parse()) {
             Some(Ok(passed)) => compare(&passed, &self.hook),
             Some(Err(_)) => UntriedSteps::Command,
-            // If no version of the hook has succeeded yet, force only its checks to run. Forcing
-            // the command too would restart the running service, even if the files are already up
-            // to date.
+            // No version of the hook has succeeded yet. Require its checks to run, but not its
+            // command, which would restart the running service even if the files are already up to
+            // date.
             None if has_checks(&self.hook) => UntriedSteps::Checks,
             None => UntriedSteps::None,
         }

@@ -47,7 +47,6 @@ enum Cause {
     Unreadable(io::Error),
     #[error("not a regular file")]
     NotRegular,
-    /// The path's owner is neither root nor the current user. Holds the owner's user ID.
     #[error("owned by user {0} (must be owned by {allowed})", allowed = if geteuid().is_root() { "root" } else { "root or you" })]
     Owner(u32),
     #[error("writable by other users, mode {0:04o} (must be writable by its owner only)")]

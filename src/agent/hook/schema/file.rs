@@ -213,7 +213,7 @@ pub enum ProblemKind {
     UnknownKey {
         /// The setting's name, as it is written in the file.
         name: String,
-        /// The most similar valid key, offered as a suggestion.
+        /// The name of the most similar valid setting, offered as a suggestion.
         nearest: Option<&'static str>,
     },
     /// The file omits a required setting. Holds the setting's name.

@@ -52,8 +52,8 @@ impl VarsKey {
     }
 }
 
-/// Parses the `vars` setting, which is a key or a list of keys. Fails if the hook does not watch
-/// one of them.
+/// Parses the `vars` setting, which is a key or a list of keys. Fails unless the hook watches all
+/// of those keys.
 pub(super) fn vars(node: &Node, subjects: &[Subject]) -> Result<Vec<VarsKey>, Expected> {
     let Value::List(items) = &node.value else {
         return Ok(vec![vars_key(node, subjects)?]);

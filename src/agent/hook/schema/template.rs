@@ -30,7 +30,7 @@ pub(crate) struct Template {
     pub(crate) check: Option<Check>,
     /// The directory in which the new file is staged for the check command. Defaults to the directory of `dest`.
     pub(crate) check_dir: Option<PathBuf>,
-    /// Whether to create the directory of `dest`, and `check_dir`, if they are missing.
+    /// Whether to create missing directories: the parent of `dest`, and `check_dir`.
     pub(crate) creates_dirs: bool,
     pub(crate) syntax: Syntax,
 }

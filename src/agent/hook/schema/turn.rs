@@ -10,8 +10,6 @@ use crate::yaml::node::{Node, Value};
 const SERVICES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 255;
 
-/// The hook file's settings for applying a change: `services`, `withdraw`, `verify-timeout`,
-/// `follower` and `show-output`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TurnSettings {
     /// The sorted names of the services that the hook affects. `None` means all services of the host.

@@ -41,8 +41,8 @@ pub(super) struct KeyHooks {
     prefixes: Option<HookPrefixes>,
     fetcher: Option<Fetcher>,
     snapshot: Option<Snapshot>,
-    /// Whether the hook definitions have been fetched more than once. If so, a newly found hook
-    /// comes from a key change, which all hosts see at once, rather than from the initial load.
+    /// Whether hook definitions have been fetched again since the initial load. If so, any new hook
+    /// comes from a key change, which reaches all hosts at once.
     pub(super) is_following: bool,
     /// The hook definitions that this host has accepted or rejected.
     selection: Selection,
@@ -95,9 +95,9 @@ impl KeyHooks {
             self.follow(prefixes);
         }
 
-        // Decide again which hooks to run, even if the prefixes are unchanged. A local hook file
-        // may have been added or removed, and it overrides a hook of the same name that is stored
-        // in a key.
+        // Decide again which hooks to run, even if the prefixes are unchanged, because a local hook
+        // file may have been added or removed. A local file overrides a hook of the same name that
+        // is stored in a key.
         self.choose_hooks();
     }
 
@@ -224,9 +224,9 @@ impl KeyHooks {
             return;
         };
 
-        // If the cluster was replaced by one that lacks this host's hook definitions, the host
-        // keeps those hooks (`selection.held`). Drop them once the operator has run `etcdctl hook
-        // accept`.
+        // `selection.held` lists the hooks that this host has kept although their definitions
+        // vanished when the cluster was replaced. Drop those hooks once the operator has approved
+        // the new cluster with `etcdctl hook accept`.
         let mut before = self.selection.hooks.clone();
         if self
             .find_hold()
@@ -296,8 +296,8 @@ impl KeyHooks {
             .or_else(|| self.save_error.clone())
     }
 
-    /// Returns why the running hook `name` cannot be updated to the definition that its key now
-    /// holds, if anything prevents that.
+    /// Returns why the running hook `name` cannot be updated to the definition that is now stored
+    /// in its key. Returns `None` if the update is possible.
     pub(super) fn find_obstacle(&self, name: &str) -> Option<String> {
         let mut rejected = self.selection.rejected.iter();
         if let Some(hook) = rejected.find(|hook| to_hook_name(&hook.key) == name) {

@@ -1,5 +1,5 @@
-//! Selects the hooks that a host runs from the definitions that are stored in cluster keys. The
-//! selection also depends on which hooks the host loaded earlier. This module does no I/O.
+//! Decides which of the hooks that are defined in cluster keys a host runs. If a definition is
+//! rejected or lost, the host may keep the version that it loaded earlier. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -128,8 +128,8 @@ pub(crate) struct HookStatus {
     /// The hook's watched keys, and how far it has applied them. Announcers use this to wait until
     /// a hook, such as a load balancer's, has applied a change of their key.
     ///
-    /// Set for each state hook that has neither `rollout` nor `follower: false`.
-    /// [`HookStatus::to_follower`] fills in `is_failing`.
+    /// Set for a state hook, unless the hook has `rollout` or `follower: false`. Read it through
+    /// [`HookStatus::to_follower`], which computes the `is_failing` field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
     /// The keys that a state hook watches, and its progress in applying them.
@@ -176,7 +176,6 @@ pub(crate) struct Failing {
     pub(crate) is_in_rollout: bool,
 }
 
-/// The present state of a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Condition {
     NotRunning,
@@ -185,11 +184,9 @@ pub(crate) enum Condition {
     /// The hook is paused, for one of two reasons: the host now uses a new cluster that lacks the
     /// watched keys, or the key that defines the hook is unusable.
     Held,
-    /// The hook's last attempt failed.
     Failing,
     /// A failure has stopped the hook (`on-failure: stop`).
     Stopped,
-    /// The hook has restored its last good files, because applying the current keys failed.
     RolledBack,
     /// The hook leaves its files unchanged, because applying the current keys failed on another
     /// host.
@@ -317,7 +314,8 @@ impl HookStatus {
         self.cut_off_by.replace(cause.to_owned()).is_none()
     }
 
-    /// Records that the keys are being watched. Returns true if this clears a recorded error.
+    /// Records that the hook can read its keys. Returns true if this clears an error that `block`
+    /// recorded.
     pub(super) fn unblock(&mut self) -> bool {
         self.is_cut_off = false;
         self.cut_off_since = None;
@@ -526,7 +524,8 @@ pub(crate) fn read_all(directory: &Path) -> std::io::Result<Statuses> {
     Ok(hooks)
 }
 
-/// Reads a status file, and clears `process` if that process has ended.
+/// Reads a hook's status file. Sets `HookStatus::process` to `None` if the hook's process has
+/// exited.
 pub(super) fn read(path: &Path) -> Option<HookStatus> {
     let mut status: HookStatus = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
     if let Some((id, started)) = status.process

@@ -8,7 +8,6 @@ use crate::fleet::rollout::progress::HookProgress;
 /// unable to apply changes. The time is long enough that a leader election causes no such report.
 const CUT_OFF_MAX: u64 = 10;
 
-/// Converts each hook's status to an item of this host's report.
 pub(crate) fn to_items(hooks: &Statuses) -> Items {
     let to_item = |(name, hook): (&String, &HookStatus)| {
         let condition = hook.condition();
@@ -50,9 +49,9 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
 }
 
 impl HookStatus {
-    /// Returns the progress report that tells announcers whether this hook has applied a change of
-    /// their keys. Returns `None` if announcers do not wait for this hook, or if the hook was
-    /// stopped deliberately.
+    /// Returns this hook's progress for announcers, which wait until the hook has applied a change
+    /// of their keys. Returns `None` if announcers ignore this hook, or if the hook was stopped
+    /// deliberately.
     pub(in crate::agent::hook) fn to_follower(&self, now: u64) -> Option<FollowerFacts> {
         let facts = self.follower.clone()?;
         if self.process.is_none() && !self.should_run {

@@ -19,9 +19,9 @@ pub(crate) fn list_source_problems(source: &HookSource) -> Vec<String> {
 }
 
 impl HookStatus {
-    /// Returns whether this is the status of the `hooks-from` loader, and the loader has failed to
-    /// load hook definitions from keys. A definition that a local hook of the same name overrides
-    /// does not count as a failure.
+    /// Returns whether loading hook definitions from keys has failed. Only the special `hooks-from`
+    /// status can return true. It is not a failure if a local hook overrides a definition of the
+    /// same name.
     pub(crate) fn is_failing_source(&self) -> bool {
         self.hooks_from.as_ref().is_some_and(|source| {
             source.fault.is_some()
@@ -39,10 +39,9 @@ impl HookStatus {
 
     /// Describes a problem with hook definitions that are stored in keys:
     ///
-    /// - For a hook that is paused by an unusable new definition, says why the definition is
-    ///   unusable.
-    /// - For `hooks-from`, the pseudo-hook that reports on loading the definitions, lists the
-    ///   loading problems.
+    /// - If this hook is paused because its new definition is unusable, gives the reason.
+    /// - If this is the status of `hooks-from`, which loads the definitions, lists the loading
+    ///   problems.
     pub(super) fn describe_source(&self) -> Option<String> {
         if self.is_suspended() {
             let obstacle = self.source_obstacle.as_ref()?;
@@ -77,11 +76,11 @@ impl HookStatus {
     }
 
     /// Builds the host report's entry for `hooks-from`, the loader that reads hook definitions from
-    /// keys. `source` is the loader's last result, and `plain` is the entry that an ordinary hook
-    /// with this status would get.
+    /// keys.
     ///
-    /// Normally derives the entry from `source`. If the loader is stopped, paused or disconnected,
-    /// returns `plain` with `source` attached, so that the entry shows why the loader is inactive.
+    /// While the loader is active, the entry describes its last result, `source`. If the loader is
+    /// stopped, paused or disconnected, returns the generic hook entry `plain`, which shows that
+    /// state, with `source` attached.
     pub(super) fn to_source_item(&self, mut source: HookSource, plain: Item) -> Item {
         let condition = self.condition();
         if condition == Condition::NotRunning {

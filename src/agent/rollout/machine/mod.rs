@@ -140,12 +140,13 @@ pub(crate) struct Machine {
     /// The reason why the last change could not begin. It is cleared by the next request for a turn.
     inability: Option<String>,
     facts: HookFacts,
-    /// The last value of `QueueStatus::probe` that this hook has acknowledged to the cluster. With
-    /// each new value, `etcdctl rollout wait` asks the hosts to reread their hook files and keys.
+    /// The number of the last reread request (`QueueStatus::probe`) that this hook has acknowledged
+    /// to the cluster. `etcdctl rollout wait` makes these requests, so that hosts reread their hook
+    /// files and keys.
     confirmed: u64,
     queue_status: Option<QueueStatus>,
     seen: u64,
-    /// The request that was sent and is awaiting its response.
+    /// The request that is in flight to the cluster.
     sent: Option<RolloutStep>,
     /// The last report that the cluster has accepted, and the time at which to resend it.
     reported: Option<(RolloutStep, Instant)>,
@@ -232,8 +233,10 @@ impl Machine {
                 == (&target.view.state, &target.view.content, target.is_new)
         };
         // If the keys or files to apply (`target`) have changed, allow a new request for a turn at
-        // once. During a halt, do so even if the values are the same. They may have been corrected
-        // and then written again, in which case the halt no longer blocks them.
+        // once.
+        //
+        // During a halt, do so even if the values are the same. Someone may have corrected the
+        // failed values, which ends the halt, and then written the old values again.
         let is_halted = matches!(self.obstacle, Some((Obstacle::Halted { .. }, _)));
         if self.queue_status.is_some() && (is_halted || !self.target.as_ref().is_some_and(is_same))
         {
@@ -289,12 +292,12 @@ impl Machine {
         }
     }
 
-    /// Schedules a rollback if a crash interrupted a change and the keys cannot be read now. The
-    /// interrupted change may be what cut the host off from the cluster. The change is retried
-    /// later.
+    /// Schedules a rollback if a crash interrupted a change, and the keys are now unreadable. The
+    /// change may have cut the host off from the cluster, so a rollback may restore the connection.
+    /// The change is retried later.
     ///
-    /// Does nothing if the hook sets `rollout`. A rollback then requires the host's turn, which an
-    /// operator may have revoked in the meantime.
+    /// Does nothing if the hook sets `rollout`. Such a hook needs its turn to roll back, and an
+    /// operator may have revoked that turn since the crash.
     pub(crate) fn undo_interrupted(&mut self) {
         if matches!(&self.progress, Progress::Changing(attempt) if attempt.can_roll_back)
             && self.options.at_once.is_none()
@@ -411,8 +414,8 @@ impl Machine {
         self.decide(now, wake)
     }
 
-    /// Returns whether the hook may retry its first change. It may if it has never succeeded on
-    /// this host, and the cluster version is 5 or later.
+    /// Returns whether the retry rules for a hook's first run apply. They apply from cluster
+    /// version 5 on, until the hook has succeeded on this host.
     ///
     /// `queue_status` serves as the version check, because older clusters do not send it.
     fn may_retry_first_apply(&self) -> bool {
@@ -439,9 +442,9 @@ impl Machine {
             return;
         };
 
-        // When retrying a hook's first run, allow a rollback if the earlier attempt allowed one.
-        // `target.can_roll_back` is not enough: on a first run it requires a running service, and
-        // the failed attempt may have stopped the service.
+        // When retrying a hook's first run, allow a rollback if the earlier attempt allowed one. On
+        // a first run, `target.can_roll_back` is true only while the service is running, and the
+        // failed attempt may have stopped the service.
         let was_live = self.may_retry_first_apply()
             && self
                 .progress
@@ -559,9 +562,9 @@ impl Machine {
             let reason = reason.clone();
             self.undo(view, Phase::RolledBack, reason);
 
-            // A rollback normally resets the retry backoff. Keep the backoff for a hook that has
-            // never succeeded on this host. Its failure does not always halt the rollout, so it
-            // could otherwise retry in a tight loop.
+            // Reset the retry backoff after the rollback, unless the hook has never succeeded on
+            // this host. The failure of such a hook does not always halt the rollout, so only the
+            // backoff keeps it from retrying in a tight loop.
             self.applying = if self.may_retry_first_apply() {
                 Timer {
                     at: Some(now + self.retry_delay()),

@@ -9,8 +9,8 @@ use crate::fleet::rollout::{
     Request, Response, RolloutStep, Verdict, View,
 };
 
-/// The interval at which a host asks for its turn again, if no watch event will tell it when the
-/// turn is free. The interval can be short, because a refused request causes no write.
+/// The interval at which a host polls for its turn, when it cannot rely on being notified. The
+/// interval can be short, because a refused request causes no write.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The delay before the next request after a halt or an error.
@@ -23,9 +23,11 @@ impl Machine {
     pub(crate) fn describe(&mut self, facts: HookFacts, now: Instant) {
         if (facts.confirmed, &facts.file) != (self.facts.confirmed, &self.facts.file) {
             self.repeat(now);
-            // Cancel the delay before the next attempt to apply the keys, because that attempt's
-            // request brings the new `facts` to the cluster. Keep the delay after a failed change,
-            // because `repeat` then resends the failure report, which includes `facts`.
+            // The new `facts` reach the cluster only with a request. Cancel the delay before the
+            // next attempt to apply the keys, so that its request is sent at once.
+            //
+            // After a failed change, keep the delay. In that case, `repeat` has already scheduled
+            // another failure report, which includes `facts`.
             if self.progress.unfinished().is_none() {
                 self.applying.at = None;
             }
@@ -33,8 +35,8 @@ impl Machine {
         self.facts = facts;
     }
 
-    /// Returns this host's last known status in the queue for turns. Returns `None` until the
-    /// cluster has responded, and always below cluster version 5.
+    /// Returns this host's last known status in the rollout queue. Returns `None` if the cluster
+    /// has not responded yet, or if the cluster version is below 5.
     pub(crate) fn queue_status(&self) -> Option<&QueueStatus> {
         self.queue_status.as_ref()
     }
@@ -154,8 +156,9 @@ impl Machine {
         };
 
         let repeat_at = match (&self.reported, &step) {
-            // Compare the digests but not the store index. Rewriting a key with the same value then
-            // causes no new report, and so no Raft log entry.
+            // To tell whether this `Applied` report is new, compare only the digests, and ignore
+            // the store index. Rewriting a key with the same value then sends no extra report,
+            // which saves a Raft log entry.
             (Some((RolloutStep::Applied { view: old }, at)), RolloutStep::Applied { view }) => {
                 let is_unchanged = old.state == view.state && old.content == view.content;
                 if is_unchanged { Some(*at) } else { None }
@@ -222,9 +225,10 @@ impl Machine {
         let is_applied = matches!(step, RolloutStep::Applied { .. });
         let is_about = |view: &View| step.view().is_some_and(|step_view| step_view.is_like(view));
 
-        // `rollout wait` asks hosts to reread their keys, and to confirm that they are up to date.
-        // Send a new confirmation only if `step` refers to the current keys. A step about an older
-        // version would not show that this host is up to date.
+        // `etcdctl rollout wait` asks hosts to reread their keys, and `confirmed` acknowledges that
+        // request. Advance `confirmed` only if the outgoing message `step` refers to the current
+        // version of the keys. A message about an older version would not show that this host is up
+        // to date.
         let is_about_target = self
             .target
             .as_ref()
@@ -242,10 +246,9 @@ impl Machine {
         }
     }
 
-    /// Forgets that the cluster accepted this hook's last report, so that the status shows the
-    /// request error instead of `UpToDate`.
-    ///
-    /// Call this when the cluster refuses this host, but not during an outage.
+    /// Forgets that the cluster accepted this hook's previous report. Call this when the cluster
+    /// has refused a request from this host, so that the hook's status shows the refusal instead of
+    /// `UpToDate`. Do not call it for a mere outage.
     pub(crate) fn doubt_report(&mut self) {
         self.reported = None;
     }
@@ -312,9 +315,8 @@ impl Machine {
 
                 let has_passed = self.passed.take().is_some();
                 if self.queue_status.is_some() {
-                    // Clear the delay before the next request for a turn. By accepting this host's
-                    // report (`step`), the cluster may have removed the host from the queue, so the
-                    // host may have to ask again.
+                    // Allow the next request for a turn to be sent at once. The cluster may have
+                    // removed this host from the queue when it accepted the host's report (`step`).
                     self.asking = Timer::default();
                 } else if has_passed {
                     self.asking = Timer::until(now + PAUSE);

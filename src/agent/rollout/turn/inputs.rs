@@ -13,8 +13,8 @@ pub(crate) struct TurnPlan {
     pub(crate) is_resumed: bool,
     pub(crate) has_verify: bool,
     pub(crate) command_timeout: Duration,
-    /// The timeout for `verify` to pass. It is also the timeout for the services to be announced
-    /// again, counted from when `verify` has kept passing for the duration `hold`.
+    /// The timeout for `verify` to pass. The same timeout limits the wait for the services to be
+    /// announced again, counted from the end of the `hold` period.
     pub(crate) verify_timeout: Duration,
     /// The time for which `verify` must keep passing.
     pub(crate) hold: Duration,
@@ -97,9 +97,9 @@ pub(crate) enum Announcement {
 pub(crate) struct AwaitedFollower {
     /// The hook's description for messages, such as "the hook nginx on lb1".
     pub(crate) name: String,
-    /// Whether the awaited hook is failing. The announcer sets this only once it has nothing else
-    /// to wait for: `--stop-delay` has elapsed, and all other hooks that watch the announced key
-    /// have applied the change.
+    /// Whether the awaited hook is failing. The announcer reports a failing hook only after
+    /// `--stop-delay` has elapsed, and all healthy hooks that watch the announced key have applied
+    /// the change.
     pub(crate) is_failing: bool,
 }
 

@@ -42,24 +42,23 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// daemon. It lets announcers, and the hooks that watch their keys, catch up.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The maximum time for which a turn's timeout is paused while the hook's command or `verify` runs.
-/// The timeout pauses while the cluster or the local daemon is unreachable, or while the turn waits
-/// for another hook, such as a load balancer's. These waits also delay a rollback by at most this
-/// time.
+/// The maximum time by which waiting can extend a turn's timeout while the hook's command or
+/// `verify` runs. It also limits how long waiting can delay a rollback. A turn waits during an
+/// outage of the cluster or the local daemon, and for other hooks, such as a load balancer's.
 ///
-/// A limit is needed because the change itself may have disconnected the host, and only a rollback
-/// would reconnect it.
+/// A limit is needed because the change itself may have disconnected the host. The turn must then
+/// time out, so that a rollback can reconnect the host.
 const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The time that an announcer normally takes to notice that its service has started.
 ///
-/// A service that a turn has withdrawn gets this long to be announced again. After that, the
-/// `healthy-for` countdown pauses until the service is announced, because some faults show only
-/// under traffic.
+/// If a turn has withdrawn a service, the `healthy-for` countdown runs for at most this long
+/// without the service being announced again. It then pauses until the announcement, because some
+/// faults show only under traffic.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
-/// The time that a turn waits for a service to be announced again, before it ends early to make way
-/// for a newer change. It counts from the end of the `healthy-for` period.
+/// The maximum wait for a service to be announced again, if a newer change is already waiting to be
+/// applied. The time counts from the end of the `healthy-for` period.
 const RETURN_GRACE: Duration = Duration::from_secs(8);
 
 /// The maximum wait for the services to be announced again after a rollback that has passed `verify`.
@@ -158,8 +157,8 @@ pub(crate) struct Turn {
     /// The `now` argument of the last call to [`Turn::next`].
     now: Instant,
     confirmed_at: Instant,
-    /// The reason for postponing the turn, if rechecking with the cluster has shown that this host
-    /// may not proceed.
+    /// The reason for postponing the turn. Set if the response to `TurnAction::Confirm` tells this
+    /// host to wait, or shows that no other instance can take a withdrawn service's traffic.
     refusal: Option<String>,
     delay: Option<Delay>,
     last_outage: Option<Instant>,
@@ -291,8 +290,8 @@ impl Turn {
         self.now = now;
 
         // Record an outage of the cluster or the local daemon, so that the phase's timeout can be
-        // paused. Ignore it if the change affects no announced service, because the turn then
-        // depends on neither.
+        // paused. Ignore the outage if the change affects no announced service, because the turn
+        // then needs neither the cluster nor the daemon.
         let outage = observed.find_outage();
         let is_outage = outage.is_some() && !self.services.is_empty();
         if is_outage {
@@ -518,8 +517,9 @@ impl Turn {
 
     fn await_return(&mut self, observed: &Observation) -> TurnAction {
         if self.task == Task::Failed {
-            // Restart verification if the cluster or the daemon was recently unreachable. `verify`
-            // may have failed only because the service could not be announced.
+            // `verify` has failed after passing earlier. If the cluster or the daemon was recently
+            // unreachable, restart verification instead of failing the turn. The outage may have
+            // kept the service from being announced, and so caused the failure.
             if self.has_recent_outage() {
                 return self.continue_with(TurnPhase::Verifying, observed);
             }
@@ -601,11 +601,12 @@ impl Turn {
         }
     }
 
-    /// Returns whether passing `verify` is enough for the turn to succeed, even if a service is not
-    /// announced again.
+    /// Returns whether passing `verify` is enough for the turn to succeed, even if a service stays
+    /// unannounced.
     ///
-    /// This is true for a rollback of a hook that has `verify`. Treating that rollback as failed
-    /// would just run it again, which would not bring the service back.
+    /// This holds for a rollback, if the hook has `verify`. Failing the rollback because of an
+    /// unannounced service would only make the hook repeat the rollback, without bringing the
+    /// service back.
     fn is_judged_by_verify(&self) -> bool {
         self.plan.is_rollback && self.plan.has_verify
     }

@@ -8,7 +8,8 @@ use super::TurnPhase;
 use super::inputs::{AffectedService, Announcement, ServiceStatus, StopRequest, UnitProgress};
 use crate::fleet::rollout::coordinator::rules::Rule;
 
-/// The time after which a stopped announcer is no longer expected to restart. It exceeds the unit's `RestartSec`.
+/// How long a turn waits for a stopped announcer to restart. It exceeds the `RestartSec` of
+/// `etcd-announce@.service`.
 const RESTART_GRACE: Duration = Duration::from_secs(7);
 
 /// The time that a service may take to exit after the hook's command has sent it a signal.
@@ -29,7 +30,7 @@ pub(super) struct TrackedService {
     /// The IDs of all announcer processes seen so far, used to detect a restart. Keeping only the
     /// last ID is not enough, because a killed announcer's status can reappear later.
     runs: BTreeSet<String>,
-    /// Whether an announcer has started since the command began.
+    /// Whether a new announcer process has started since the hook's command began.
     has_started: bool,
     /// The time for which the service's announcer has been seen running since the hook's command
     /// ended.
@@ -117,9 +118,9 @@ impl TrackedService {
             UnitProgress::Failed => {
                 self.status.announcement == Announcement::NotRunning && !is_stop_requested
             }
-            // After a requested restart, a stopped unit must have started and exited again, so
-            // count the service as dead. Such a unit normally shows as `Died`. After a clean exit
-            // it shows as `Stopped`, because systemd then forgets that the unit had started.
+            // A restart was requested, yet the unit is stopped. It must have started and exited
+            // again, so count the service as dead. The unit shows as `Stopped` instead of `Died`
+            // because, after a clean exit, systemd forgets that the unit had started.
             UnitProgress::Stopped if self.status.stop == Some(StopRequest::Restart) => true,
             UnitProgress::Starting | UnitProgress::Running => false,
             // The unit's state is inconclusive, so infer a crash from an unrequested exit of the

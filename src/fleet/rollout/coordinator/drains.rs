@@ -13,8 +13,8 @@ pub(super) struct Drain<'a> {
     pub(super) cause: Cause,
     pub(super) reason: Option<&'a str>,
     pub(super) seen: u64,
-    /// Whether the sender of the request is trusted. Only a trusted sender's drain makes the turns
-    /// and reboots of other hosts wait.
+    /// Whether the request comes from an operator or an authenticated host, or access control is
+    /// off. Only such a drain makes the turns and reboots of other hosts wait.
     pub(super) is_trusted: bool,
     /// Whether the operator has forced the drain. A forced drain proceeds even if it causes an
     /// outage.
@@ -132,9 +132,9 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     let was_drained = state.has_drain(host, cause);
     let is_drained = drain.reason.is_some();
 
-    // A drain request is rejected as outdated if its sender has not seen revision `state.drained`.
-    // Advance that revision even if this request changes nothing, so that an older request that
-    // arrives late cannot undo this one.
+    // Advance `state.drained` even if this request changes nothing. A drain request is accepted
+    // only if its sender has seen that revision, so this keeps an older, delayed request from
+    // undoing the current request.
     state.drained = revision;
     state.update_host(host, |record| {
         record.drains.remove(&cause);

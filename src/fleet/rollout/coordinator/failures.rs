@@ -11,9 +11,9 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 
-/// The window within which failures of a service on two hosts count as simultaneous. The other
-/// host's failure may have begun at most this many seconds earlier. Simultaneous failures suggest a
-/// shared outage rather than a bad change.
+/// The maximum time by which a service's failure on an unchanged host may precede its failure on
+/// the changed host, for the two to count as simultaneous. Simultaneous failures suggest a shared
+/// outage rather than a bad change.
 const SIMULTANEOUS_SECONDS: u64 = 30;
 
 /// The name of the hook step that waits for the host's services to be announced again.
@@ -31,9 +31,8 @@ pub(super) struct FailureReport<'a> {
 /// The numbers of failing and healthy instances of a service, on hosts that the change has not reached.
 #[derive(Default)]
 pub(super) struct PeerCount {
-    /// The number of failing instances. Excludes those that began to fail more than
-    /// `SIMULTANEOUS_SECONDS` before the instance on the changed host, because only simultaneous
-    /// failures suggest a shared outage.
+    /// The number of failing instances that suggest a shared outage. An instance is not counted if
+    /// it began to fail more than `SIMULTANEOUS_SECONDS` before the changed host's instance did.
     pub(super) failing: usize,
     pub(super) passing: usize,
 }
@@ -76,7 +75,8 @@ pub(super) fn record_failure(
     if let Some(known) = old.state.failure()
         && old.has_failed_with(view)
     {
-        // Reuse the recorded failure, so that a repeated report does not halt a rollout that an operator has resumed.
+        // The host has reported this failure before, so do not halt the rollout again. An operator
+        // may have resumed the rollout since the first report.
         failure = known.clone();
     } else {
         let halt = Halt {
@@ -114,8 +114,8 @@ pub(super) fn record_failure(
     rollout.participants.insert(host.to_owned(), participant);
 }
 
-/// Halts the rollout because a service has stayed down after `host` applied a change. Does not halt
-/// if the failure is blamed on the host rather than on the change.
+/// Handles a service that has stayed down after `host` applied a change. Decides whether the change
+/// or the host is to blame, and halts the rollout if it is the change.
 pub(super) fn record_lost_service(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -131,12 +131,11 @@ pub(super) fn record_lost_service(
         return;
     };
 
-    // The first failure with known-good values is normally blamed on the host, because those values
-    // have worked before.
+    // If the rollout is returning to values that have worked before (`known_good`), blame the first
+    // failure on the host rather than on the values.
     //
-    // Make an exception if the keys have not changed at all: `view` has the newest known-good
-    // values, and all other hosts run them too. The turn must then have applied a local edit of the
-    // hook, so blame that edit.
+    // Make an exception if the keys have not changed at all (`has_same_values`). The turn must then
+    // have applied a local edit of the hook, so blame that edit.
     let has_same_values = rollout
         .known_good
         .first()
@@ -206,7 +205,8 @@ pub(super) fn count_failing_peers(
 }
 
 /// Returns whether the instance `peer` failed after its host applied the change being rolled out.
-/// Works even if the rollout has stopped monitoring the instance, as it does after a reboot.
+/// Compares timestamps, so it also works after a reboot, when the rollout no longer monitors the
+/// instance.
 fn fails_with_change(state: &FleetState, group: &Group, peer: &Member<'_>) -> bool {
     state
         .participant(peer.host, group)
@@ -232,8 +232,8 @@ fn may_have_harmed(participant: &Participant, peer: &Member<'_>) -> bool {
     let has_failed_turn =
         participant.state.failure().is_some() && participant.set_aside() != Some(SetAside::WasDown);
 
-    // Also suspect the hook if the instance's current failure started after the change began. This
-    // applies even if the service had also been down before the turn.
+    // Also suspect the hook if the instance's current failure started after the change began, even
+    // if an earlier failure had the service down before the turn.
     let has_failed_anew = (participant.has_turn() || participant.state.failure().is_some())
         && participant.has_failed_since_change(peer.key, peer.instance);
 
@@ -332,9 +332,11 @@ fn assign_blame(
     }
 }
 
-/// Returns whether other hooks on the same host are the sole cause of this turn's failure. They are
-/// if the turn failed while waiting for services to come back, and those hooks broke every missing
-/// service.
+/// Returns whether other hooks on the same host are the sole cause of this turn's failure. Two
+/// conditions must hold:
+///
+/// - The turn failed while waiting for services to come back.
+/// - Every missing service was taken down by another hook's failed change.
 fn fails_only_from_other_hooks(
     state: &FleetState,
     participant: &Participant,

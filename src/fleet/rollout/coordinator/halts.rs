@@ -33,8 +33,8 @@ impl Rollout {
         let wanted = request.wanted.as_ref()?;
         let hook = &participant.hook;
 
-        // Let a host retry the failed values despite a halt if it has nothing to roll back to
-        // (`is_retry`).
+        // Exempt a host from the halt if it is retrying values that failed on it, and has nothing
+        // to roll back to (`is_retry`).
         let is_released = participant.priority == Priority::Released && !hook.is_new;
         if request.is_retry && !is_released {
             return None;
@@ -169,12 +169,12 @@ impl Rollout {
     /// Halts the rollout with `new`, unless another host's halt already blocks the same version of
     /// the keys.
     pub(super) fn begin_halt(&mut self, mut new: Halt) {
-        // If the same key values have already halted the rollout, let `new` replace that halt if
-        // the earlier failure may have had a cause other than the values. That is so in two cases:
+        // The same key values may already have halted the rollout. Replace that old halt with `new`
+        // in two cases, because the old failure may have had a cause other than the values:
         //
-        // - The earlier halt was blamed on a hook file.
-        // - The earlier halt came from a hook that had never succeeded, while the hook that failed
-        //   now has succeeded before.
+        // - The old halt was blamed on a hook file.
+        // - The old halt came from a hook that had never succeeded, whereas the hook behind `new`
+        //   has succeeded before.
         let is_weaker = |old: &Halt| old.is_of_file || old.hook.is_new && !new.hook.is_new;
         if self
             .active_halt()
@@ -238,8 +238,9 @@ impl Rollout {
     /// Re-evaluates the halt after `host` has successfully applied `view`, a version of the keys.
     /// `before` is the host's previous record.
     ///
-    /// Does nothing unless `view` has the values that caused the halt. If it does, the halt may
-    /// end, or be narrowed to the hosts whose hook files are suspected of the failure.
+    /// If `view` has the values that caused the halt, this success suggests that the values are not
+    /// at fault. The halt may then end, or be narrowed to the hosts with a suspect hook file. Other
+    /// values leave the halt unchanged.
     pub(super) fn reconsider_halt(&mut self, host: &str, before: &Participant, view: &View) {
         let Some(mut halt) = self
             .active_halt()
@@ -267,9 +268,9 @@ impl Rollout {
             return;
         }
 
-        // If the host recovered by reverting an edit of its hook file, the edit may have caused the
-        // halt. Other hosts with an edited hook file may have the same mistake. Mark their files as
-        // suspect, so that the halt keeps blocking those hosts.
+        // If the host that failed has recovered by reverting an edit of its hook file, the edit may
+        // have caused the halt. Other hosts with an edited hook file may have the same mistake. Add
+        // their files to `suspect_files`, so that the halt keeps blocking those hosts.
         let was_reverted =
             before.passed_file == before.hook.file || halt.cause == HaltKind::LostService;
         if was_reverted && !halt.is_of_file {
@@ -340,13 +341,13 @@ impl Rollout {
         }
     }
 
-    /// Returns a new halt if the values that caused the halt `refuted` have also taken a service
-    /// down on another host. Called when `refuted` is about to end, because the host that failed
-    /// has since succeeded.
+    /// Looks for a new halt to replace `refuted`, a halt that is ending because its failed host has
+    /// since succeeded. Returns one if the same key values have taken a service down on another
+    /// host.
     fn find_lost_service(&self, refuted: &Halt) -> Option<Halt> {
-        // If the host that caused the halt has succeeded with different rendered files or hook
-        // settings, that difference is a fix. Do not halt again, because a halt would keep the fix
-        // from the other hosts whose service is down.
+        // If the host that caused the halt has since succeeded with different rendered files or
+        // hook settings, treat those as the fix. Do not halt again, because the other hosts whose
+        // service is down still need to apply that fix.
         let passed = self.participants.get(&refuted.host)?;
         if passed.view.content != refuted.view.content {
             return None;
@@ -374,8 +375,8 @@ impl Rollout {
 
     /// Returns whether `host` watches different keys than the host that caused the active `halt`.
     ///
-    /// If so, comparing the two hosts' key digests cannot show whether `host` has the bad values.
-    /// `host` must then wait until the failed host sees corrected values.
+    /// A halt recognizes the bad values by a digest of all watched keys, which does not work if the
+    /// keys differ. `host` must then wait until the failed host sees corrected values.
     fn has_other_keys(&self, halt: &Halt, host: &str, hook: &HookSettings) -> bool {
         let can_be_ended = halt.fixed_at.is_none()
             && halt.host != host

@@ -38,9 +38,9 @@ pub(super) fn learn_from_request(state: &mut FleetState, evidence: &Evidence<'_>
         return;
     };
 
-    // Ignore the services listed in an unauthenticated request, because any local user could
-    // register fake instances that way. Accept them only if there is no status report from the
-    // host's daemon to learn the services from.
+    // If the request is unauthenticated, use its list of services only as a fallback for a host
+    // that has no status report. Any local user could send such a request to register fake
+    // instances.
     if !is_trusted && evidence.observed.hosts.contains_key(host) {
         return;
     }

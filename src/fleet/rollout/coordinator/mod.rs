@@ -74,7 +74,7 @@ pub(crate) struct Decision {
     /// The response to send once `state` is committed. The requester's queue status
     /// (`response.queue_status`) is not filled in yet.
     pub(crate) response: Response,
-    /// The updated records to commit, or `None` if nothing changed.
+    /// The updated rollout and drain records to commit, or `None` if nothing changed.
     pub(crate) state: Option<FleetState>,
     /// The keys of the service instances that this decision relies on to take over traffic. They
     /// must still be announced when `state` is committed.

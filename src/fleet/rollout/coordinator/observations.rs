@@ -46,7 +46,7 @@ pub(crate) struct Announcement {
 /// A summary of a host's latest status report.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ObservedHost {
-    /// The time since the host last confirmed this report.
+    /// The time since the host's last report or heartbeat.
     pub(crate) age: Duration,
     /// The host's service announcers, one per announced key.
     pub(crate) services: Vec<ObservedService>,

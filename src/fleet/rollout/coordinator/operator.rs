@@ -143,11 +143,12 @@ pub(super) fn override_wait(
     })
 }
 
-/// Returns the revision of the rollout records since which `participant` may be blocking other
-/// hosts, or `None` if it cannot block them. This is the revision at which it got its turn or, if
-/// it has no turn, at which its record last changed.
+/// Returns when `participant` may have begun to block other hosts, as a revision of the rollout
+/// records. That is when it got its turn or, without a turn, when its record last changed. Returns
+/// `None` if it blocks no host.
 ///
-/// An operator's `release` affects the participant only if the operator has seen this revision.
+/// `release` leaves the participant unchanged if this revision is newer than the last one that the
+/// operator has seen.
 fn find_start_of_delay(participant: &Participant) -> Option<u64> {
     if let Some(turn) = participant.state.turn() {
         return Some(turn.revision);

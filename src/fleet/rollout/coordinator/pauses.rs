@@ -24,9 +24,9 @@ pub(super) fn set_pause(
     Ok(())
 }
 
-/// Records whether hosts may apply `change` in each paused rollout that watches its keys. An undo
-/// may normally bypass the pause. Any other change must wait, and also stops an earlier undo from
-/// bypassing the pause.
+/// Updates `Pause::undo` in each paused rollout that watches the keys of `change`. If `change` is
+/// an undo, hosts may normally apply it despite the pause. Any other change clears the field,
+/// because a host that applied an earlier undo would pick up `change` too.
 pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, change: &KeyChange) {
     let before = state.clone();
 
@@ -48,8 +48,8 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
         let undo = change
             .undoes
             .and_then(|id| history.find_change(id))
-            // An undo may normally bypass the pause. Exclude the undo of an undo, which would
-            // reapply the original change.
+            // Do not let the undo of an undo bypass the pause, because it reapplies the original
+            // change.
             .filter(|undone| undone.undoes.is_none())
             .map(|undone| {
                 // An undo may bypass a rollout's pause, but a host that applies the undo also picks
@@ -75,11 +75,11 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
     }
 }
 
-/// Stops hosts from applying an undo during a pause, if the watched keys also have a change that
-/// the history did not record.
+/// Withdraws a paused rollout's permission to apply an undo (`Pause::undo`), if its keys also have
+/// a change that is missing from the change history.
 ///
-/// An undo is normally exempt from a rollout's pause (`Pause::undo`). But a host that applied this
-/// undo would apply the unrecorded change along with it.
+/// Hosts may normally apply an undo despite a pause. Here they would pick up the other change too,
+/// which the pause must hold back.
 pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
     for (group, rollout) in &state.rollouts.clone() {
         let Some(Pause {

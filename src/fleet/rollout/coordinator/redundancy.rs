@@ -111,10 +111,12 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             {
                 instance.health = Health::TakenOver;
             }
-            // Clear `had_peer` once the service has no other instance, whether tracked by rollouts
-            // or merely announced. The flag means that another host also ran the service when this
-            // instance was taken down. It turns off failover detection during a turn or a drain, so
-            // a stale flag would hide a real failover.
+            // `had_peer` means that another host also ran the service when this instance was taken
+            // down. It turns off failover detection during a turn or a drain, so a stale flag would
+            // hide a real failover.
+            //
+            // Clear the flag once the other instances are gone, both from the rollout records and
+            // from the announced keys.
             if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
@@ -128,20 +130,22 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     }
 }
 
-/// Records whether another host also announces each of this host's services. Called just before a turn or a drain.
+/// Sets `had_peer` for each service that `host` announces: whether another host announces the same
+/// service. Called just before a turn or a drain, so that the other host's announcement is not
+/// later mistaken for a failover.
 pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
     let before = state.clone();
     state.update_host(host, |record| {
         for (key, instance) in &mut record.instances {
             if instance.health.is_announced() {
-                // Set `had_peer` to false if this instance may be a primary that was just demoted.
                 // During a failover, the old and the new primary can both be announced briefly, and
-                // must not be mistaken for redundant instances.
-                //
-                // Suspect a demotion in either of two cases:
+                // must not be mistaken for redundant instances. So ignore other hosts'
+                // announcements if this instance may be a primary that was just demoted. That is so
+                // in two cases:
                 //
                 // - The instance is not passing its health check.
-                // - It has a health check, and has been the service's only instance so far.
+                // - The instance has been the service's only one so far, and has a health check,
+                //   which could be about to fail.
                 let may_be_demoted = !instance.health.is_passing()
                     || instance.has_check && instance.redundancy == Redundancy::Alone;
                 instance.had_peer =
@@ -172,10 +176,11 @@ fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key:
         .any(|other| service.has_instance(other) && is_live(other))
 }
 
-/// Returns whether the service instance `member` has a peer in `members`: an instance that is on a
-/// different host, and whose health satisfies `is_wanted`.
+/// Returns whether `members` contains a service instance that is on a different host than `member`,
+/// and whose health satisfies `is_wanted`.
 ///
-/// If `member` is known from an authenticated source, the peer must be too.
+/// An instance known only from an unauthenticated source (`is_unproven`) cannot be the peer of an
+/// authenticated instance.
 fn has_peer(member: &Member<'_>, members: &[Member<'_>], is_wanted: fn(Health) -> bool) -> bool {
     members.iter().any(|peer| {
         let may_count = !peer.instance.is_unproven || member.instance.is_unproven;
@@ -206,13 +211,12 @@ fn is_redundant(members: &[Member<'_>]) -> bool {
     is_declared || is_proven_on_two_hosts
 }
 
-/// Checks whether the instance `member` really runs alongside another announced instance of its
-/// service. Two keys alone do not show this: after a failover, the old instance keeps its key until
-/// its next health check.
+/// Checks whether the service instance `member` really runs alongside another instance. Two
+/// announced keys do not prove this: after a failover, the old instance keeps its key until its
+/// next health check.
 ///
-/// Returns `Checked` once `member` has stayed announced for a full health check period since the
-/// other instance appeared. An instance without a health check must also have renewed its key.
-/// Returns `Overlapping` until then.
+/// Returns `Overlapping` at first, and `Checked` once both instances have been announced for a full
+/// health check period. If `member` has no health check, it must also have renewed its key.
 fn rate_overlap(
     evidence: &Evidence<'_>,
     timers: &mut Timers,
@@ -232,9 +236,9 @@ fn rate_overlap(
         .and_then(|announcer| announcer.check_period)
         .unwrap_or(ASSUMED_CHECK_PERIOD);
 
-    // Measure how long this instance has been announced alongside another, to tell whether it must
-    // have passed a health check meanwhile. Count only up to its host's last report, because a host
-    // that has died since cannot report a failed check.
+    // Measure how long this instance has been announced alongside another. If that exceeds
+    // `check_period`, the instance must have passed a health check in that time. Count only up to
+    // the host's last report, because the host may have died since then.
     let reported_overlap = timers
         .elapsed(timer.clone())
         .saturating_sub(report.map_or(Duration::ZERO, |report| report.age));

@@ -11,9 +11,9 @@ use super::{ChangeHistory, HookReports, carry_out};
 use crate::fleet::rollout::state::FleetState;
 use crate::fleet::rollout::{Change, FleetRequest, Response, RolloutStep, Verdict};
 
-/// Responds at once if an idle hook merely repeats its `Applied` report, so that no rollout record
-/// changes. This fast path avoids the normal handling, which examines every host. Returns `None`
-/// for any other request.
+/// Returns an immediate response if `request` merely repeats a hook's `Applied` report, and would
+/// leave the rollout records unchanged. Returns `None` if the request needs the normal, slower
+/// handling, which examines every host.
 pub(crate) fn confirm_repetition(
     before: &FleetState,
     history: &dyn ChangeHistory,

@@ -84,10 +84,10 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
                 state.update_hooks(host, Some(group), |participant| {
                     participant.former_roles.remove(key);
                     if let Some(Watch::Observing { keys }) = &mut participant.watch {
-                        // The host runs its former service `key` again, such as a database replica.
-                        // Monitor that service, and drop those that another host has taken over,
-                        // such as the primary. If this host becomes the primary again, that is then
-                        // detected as a new promotion.
+                        // Monitor `key` again, for example because this host has gone from primary
+                        // back to replica. Stop monitoring the services that another host has taken
+                        // over, such as the primary. If this host later regains the primary, that
+                        // then counts as a new promotion.
                         keys.retain(|observed| health(observed).is_some_and(Health::is_remembered));
                         keys.push(key.clone());
                     }

@@ -93,9 +93,9 @@ pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
         return;
     }
 
-    // If the removed host caused a halt, the halt normally stays. But if the hook has never
-    // succeeded on that host, the host may be at fault instead of the keys. End the halt in that
-    // case, because the host can no longer end it with a successful retry.
+    // A halt normally outlasts the removal of the host that caused it. End the halt if the hook had
+    // never succeeded on that host, because the fault may then lie with the host instead of the
+    // keys. The host could have ended the halt with a successful retry, but is now gone.
     if rollout
         .active_halt()
         .is_some_and(|halt| halt.host == host && halt.hook.is_new)
@@ -184,10 +184,11 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         });
 
     participant.hook = hook;
-    // Commands such as `etcdctl rollout wait` ask hooks to reread their hook file and keys. These
-    // requests are numbered, and `rollout.probe` is the latest. Record which request this hook has
-    // completed. Treat a number above `rollout.probe` as 0, because it was issued before the
-    // cluster was restored from a backup.
+    // Record the number of the last reread request that this hook has completed. Commands such as
+    // `etcdctl rollout wait` make these requests, so that hooks reread their hook file and keys.
+    //
+    // `rollout.probe` is the latest number issued. A higher number must date from before a restore
+    // from backup, so treat it as 0.
     participant.confirmed = if facts.confirmed <= rollout.probe {
         facts.confirmed
     } else {
@@ -364,9 +365,10 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
         return Availability::Down;
     }
 
-    // A service that failed recently may be crash-looping, even if it is up now, and the
-    // coordinator does not monitor it during the turn. Return `Degraded`, which makes the hook run
-    // `verify` before the change to detect an existing fault.
+    // Return `Degraded` if a service failed recently, even if it is up now, because it may be
+    // crash-looping. The hook then runs `verify` before the change, to detect an existing fault.
+    // The coordinator would miss that fault, because it stops monitoring the service during the
+    // turn.
     let availability = state.availability(host, &participant.hook);
     if availability == Availability::Up && participant.is_losing_service() {
         return Availability::Degraded;

@@ -15,15 +15,17 @@ pub(super) enum Timer {
     Silent(String),
     /// An instance's key exists, but its announcer is missing from the host reports.
     Unreported(String, String),
-    /// An instance is stopped deliberately.
+    /// An instance was stopped deliberately. If it stays stopped for `STOP_GRACE` outside a turn or
+    /// reboot, its record is removed.
     Stopped(String, String),
     /// An instance is announced at the same time as another instance of its service.
     Overlapping(String, String),
-    /// A host announces both a single-host service, such as a database primary, and another
-    /// service. If this lasts, the other service is recorded as one that a promotion to primary
-    /// must not stop.
+    /// A host announces a single-host service, such as a database primary, together with a second
+    /// service. If this lasts, the second service is added to `companions`. Losing it during a
+    /// promotion to primary then counts as a failure.
     ///
-    /// The fields are the host and the keys of the two services, in that order.
+    /// The fields are the host, the key of the single-host service, and the key of the second
+    /// service.
     Companion(String, String, String),
     /// A service stopped after its host applied a change. The cause may be a promotion of the host,
     /// such as from replica to primary.
@@ -47,10 +49,12 @@ pub(super) enum Timer {
     Quiet(Group),
     /// A host's drain has ended, but its services have not been announced again.
     Returning(String),
-    /// No hook is still pending for the key change with this ID.
+    /// No hook is still waiting for, applying, monitoring or rolling back the key change with this
+    /// ID.
     Finished(u64),
-    /// The key change with this ID is making no progress. Each pending hook is either not
-    /// reporting, or has finished its turn and is having its services monitored.
+    /// The key change with this ID is making no progress. Every hook that it still waits for is in
+    /// one of two states: its host sends no reports, or its turn is over but its services are still
+    /// being monitored.
     Stalled(u64),
 }
 

@@ -12,9 +12,9 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group};
 
-/// The time for which a service may be down on an updated host before the rollout halts. The outage
-/// ends only once the service has been back for equally long, so a crash loop counts as one
-/// continuous outage.
+/// The time for which a service may be down on a host that has applied a change, before the rollout
+/// halts. The service counts as recovered only after staying up for this same time, so a crash loop
+/// counts as one outage.
 const LOSS_LIMIT: Duration = Duration::from_secs(30);
 
 /// The maximum time that a host gets to switch roles, such as from replica to primary. Meanwhile,
@@ -24,9 +24,8 @@ const PROMOTION_LIMIT: Duration = Duration::from_secs(5 * 60);
 /// The maximum time that a rollout waits to learn the health of a host that has applied the change.
 const UNCERTAINTY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The interval between retries of a failed change on a host whose services are still down. Applies
-/// only if the failure was not blamed on the change, in which case the rollout has skipped the host
-/// instead of halting.
+/// The interval at which a host retries a failed change while its services are still down. Applies
+/// only to a host that the rollout has skipped, because the failure was not blamed on the change.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The context for monitoring one host's services in one rollout.
@@ -244,9 +243,9 @@ impl Watched<'_> {
             return None;
         }
 
-        // If a promotion, such as from replica to primary, had stopped the instance `lost`, the
-        // promotion would have been noticed within `detection_delay`. So if the instance has been
-        // down for longer, it stopped for another reason.
+        // Rule out a promotion, such as from replica to primary, if the instance `lost` has been
+        // down for longer than `detection_delay`. A promotion that stopped the instance would have
+        // been noticed within that time.
         let detection_delay = longest_check_period(self.report).max(SILENCE);
         if timers.elapsed(self.timer(Timer::Lost)) > detection_delay {
             return None;
@@ -284,9 +283,9 @@ impl Watched<'_> {
 
         let is_up = self.state.availability(self.host, &self.participant.hook) == Availability::Up;
         if is_up && !self.participant.is_broken() {
-            // The service is healthy again, so retry the change at once. Do not retry if the values
-            // work on other hosts and fail only here (`KnownGood`), because that would restart this
-            // host's working service over and over.
+            // The service is healthy again, so retry the change at once, unless the values fail
+            // only on this host (`KnownGood`). In that case, retries would restart a working
+            // service over and over.
             return cause != SetAside::KnownGood;
         }
         !self.participant.has_turn()

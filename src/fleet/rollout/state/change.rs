@@ -37,7 +37,8 @@ pub(crate) struct ChangeRecord {
 pub(crate) struct CoveredHooks {
     pub(crate) group: Group,
     pub(crate) hosts: BTreeSet<String>,
-    /// For each host that was already failing before the change, the index of the keys that it failed to apply.
+    /// The hosts that were already failing before the change. Each maps to the store index of the
+    /// keys that the host failed to apply.
     pub(crate) earlier_failures: BTreeMap<String, u64>,
     pub(crate) trial: Trial,
 }

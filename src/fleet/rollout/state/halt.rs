@@ -32,8 +32,8 @@ pub(crate) struct Halt {
     /// The digests of other hosts' hook files that are new or edited, and have not run yet. They
     /// may contain the same mistake as the hook file that failed.
     pub(crate) suspect_files: Vec<String>,
-    /// Whether the hook file is to blame for the halt. The key values are not to blame, because
-    /// they have succeeded with a different hook file.
+    /// Whether the halt is blamed on the hook file. That is the case if the same key values have
+    /// succeeded with a different hook file.
     ///
     /// If set, the halt blocks only the hosts whose hook file is the failed file or is in
     /// `suspect_files`.
@@ -43,7 +43,7 @@ pub(crate) struct Halt {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum HaltKind {
-    /// A turn failed after files were replaced.
+    /// A host failed during its turn, after it had replaced its files.
     #[default]
     FailedTurn,
     /// A turn failed before any file was replaced, so its host may try again.
@@ -68,8 +68,10 @@ impl Halt {
     }
 
     /// Returns whether `host` may retry the failed values despite this halt. Only the host that
-    /// caused the halt may retry, and only in two cases: its failed attempt replaced no file, or
-    /// its rendered files or hook settings ([`View::content`]) have changed since.
+    /// caused the halt may retry, and only in two cases:
+    ///
+    /// - Its failed attempt replaced no file.
+    /// - Its rendered files or hook settings ([`View::content`]) have changed since the failure.
     pub(crate) fn exempts(&self, host: &str, view: &View) -> bool {
         let is_own_failure = self.host == host && view.has_values_of(&self.view);
         let renders_other_files = view.content != self.view.content;

@@ -131,9 +131,9 @@ pub(crate) enum Health {
 pub(crate) enum Redundancy {
     #[default]
     Alone,
-    /// Redundancy is unknown, so the service is treated as redundant to be safe. This applies from
-    /// the upgrade to cluster version 6, which added redundancy tracking, until the host's next
-    /// report.
+    /// Redundancy is unknown, so the service is treated as redundant to be safe. Tracking of
+    /// redundancy starts at cluster version 6. An instance has this state from the upgrade to that
+    /// version until its host's next report.
     Assumed,
     /// Another instance is announced at the same time. This does not prove redundancy yet, because
     /// one of the two may be a former primary that has not noticed its demotion.

@@ -54,17 +54,17 @@ pub(crate) struct Participant {
     pub(crate) began_index: u64,
     /// The value of `began_at` for the host's previous successful change.
     pub(crate) earlier_began_at: u64,
-    /// Whether the host may no longer have the files of its last successful change (`passed`),
-    /// because a failed change overwrote them. A rollback does not clear this flag, because it may
-    /// restore even older files.
+    /// Whether a failed change may have overwritten the files of the host's last successful change
+    /// (`passed`). The flag stays set after a rollback, because the restored files may be older
+    /// than `passed`.
     pub(crate) has_lost_passed_files: bool,
     /// The store index of the oldest version of the keys that the host could return to, if it rolls
     /// back its latest change.
     pub(crate) rollback_index: u64,
     /// The number of times that the host has retried the values in `view` after failing to apply them.
     pub(crate) retries: u8,
-    /// The progress of the health monitoring that follows the host's turn. The monitoring detects
-    /// failures of the host's services.
+    /// The status of the host's services while they are monitored for failures after the host's
+    /// turn.
     pub(crate) watch: Option<Watch>,
     /// The keys of this host's services that have gone down since the hook began its current
     /// change, probably because its command restarted them.
@@ -73,10 +73,11 @@ pub(crate) struct Participant {
     /// replica to primary. Their loss is not blamed on the change being rolled out. Cleared each
     /// time the host applies a change successfully.
     pub(crate) former_roles: BTreeSet<String>,
-    /// The revision of the latest request to reread the hook file and keys (`Rollout::probe`) that
-    /// this hook has completed.
+    /// The last value of `Rollout::probe` that this hook has acknowledged. Each new value asks the
+    /// hook to reread its hook file and keys.
     pub(crate) confirmed: u64,
-    /// The version of the keys that root has allowed this host to apply even if that causes an outage.
+    /// The version of the keys for which root has overridden the health-based safety checks. This
+    /// host may apply that version even if it causes an outage.
     pub(crate) overridden: Option<View>,
     /// Whether the host reports that the hook's process is not running.
     pub(crate) is_stopped: bool,
@@ -168,14 +169,13 @@ pub(crate) enum Availability {
     /// No instance has failed. This includes a host without instances.
     #[default]
     Up,
-    /// Some instances have failed. At the start of a turn, this also covers an instance that has
-    /// only just recovered, because it may be crash-looping.
+    /// Some, but not all, instances have failed. A turn also starts as `Degraded` if an instance
+    /// has only just recovered, because that instance may be crash-looping.
     Degraded,
     /// All instances have failed.
     Down,
 }
 
-/// A failed change on one host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Failure {
@@ -421,7 +421,8 @@ impl Participant {
         self.has_edited_file() || renders_other_files
     }
 
-    /// Returns whether root has allowed this host to apply `view` even if that causes an outage.
+    /// Returns whether root has allowed this host to apply `view`, a version of the keys, even at
+    /// the cost of an outage.
     pub(crate) fn is_overridden(&self, view: &View) -> bool {
         self.overridden
             .as_ref()
@@ -472,8 +473,8 @@ impl Participant {
             && !self.former_roles.contains(key)
     }
 
-    /// Returns whether a monitored service is down after this host applied the change. The rollout
-    /// may not have halted yet.
+    /// Returns whether one of this host's services was found to be down after the host applied the
+    /// change. This can be true before the failure has halted the rollout.
     pub(crate) fn is_losing_service(&self) -> bool {
         matches!(self.watch, Some(Watch::Lost { .. } | Watch::Down { .. }))
     }
@@ -545,10 +546,10 @@ impl Participant {
         self.has_lost_passed_files |= phase != Phase::Rejected;
     }
 
-    /// Assumes after a cluster restore that the host holds a turn, because it may have begun a
-    /// change since the backup. The assumed turn lasts until the host reports again.
+    /// Marks the host as holding a turn until it reports again. Called after a cluster restore,
+    /// because the host may have begun a change since the backup.
     ///
-    /// If the backup already shows a turn, keeps that turn. Assumes no turn if an operator has told
+    /// If the backup already shows a turn, keeps that turn. Adds no turn if an operator has told
     /// the rollout to continue without the host.
     pub(crate) fn await_confirmation(&mut self, revision: u64) {
         self.request = None;
@@ -576,8 +577,9 @@ impl Participant {
         {
             *turn = None;
         } else if let ParticipantState::Unconfirmed { in_backup, .. } = &mut self.state {
-            // Use `Waiting` instead of `Applied`, because the host may have applied other files
-            // since the backup was taken.
+            // The host has not reported since the cluster was restored, so return it to its state
+            // in the backup. Change `Applied` to `Waiting`, because the host may have applied other
+            // files since the backup.
             self.state = if **in_backup == ParticipantState::Applied {
                 ParticipantState::Waiting
             } else {

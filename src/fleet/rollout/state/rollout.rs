@@ -33,12 +33,14 @@ pub(crate) struct Rollout {
     /// failure is blamed on the host, because the values have worked before. If a second host fails
     /// with the same values, the rollout halts.
     pub(crate) recovery_failure: Option<RecoveryFailure>,
-    /// The digests of the rendered files and hook settings ([`View::content`]) with which a host
-    /// has stayed healthy for the hook's `healthy-for` period, newest first. Hosts with the same
-    /// digest may skip that period, unless the hook sets `healthy-for` explicitly.
+    /// The digests of the configurations that have kept a host healthy for the hook's `healthy-for`
+    /// period, newest first. Each covers the rendered files and the hook's settings
+    /// ([`View::content`]). A host with a listed digest may skip that period, unless the hook sets
+    /// `healthy-for` explicitly.
     pub(crate) proven_files: Vec<String>,
-    /// The revision of the rollout records at which hosts were last asked to confirm that they are
-    /// up to date. To do so, each host rereads its hook file and keys.
+    /// The ID of the latest request for hosts to reread their hook files and keys, and to confirm
+    /// that they are up to date. The ID is the revision of the rollout records at which the request
+    /// was made.
     pub(crate) probe: u64,
     /// The last version of the keys that succeeded on all hosts of the rollout.
     pub(crate) succeeded: Option<View>,
@@ -81,8 +83,8 @@ pub(crate) struct Pause {
 /// An undo of a key change, which hosts may apply even though the rollout is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PausedUndo {
-    /// The index that a host's applied index must exceed for the host to get the undo during the
-    /// pause. This keeps hosts from picking up paused changes along with the undo.
+    /// The index that decides which hosts get the undo during the pause: a host must already have
+    /// applied a higher index. Other hosts could pick up paused changes along with the undo.
     ///
     /// It is normally the index just before the undone change. If changes between that change and
     /// the undo are still in effect, it is the index just before the newest of those changes.
@@ -91,7 +93,8 @@ pub(crate) struct PausedUndo {
     pub(crate) since: u64,
 }
 
-/// A host's failure to apply known-good values. The rollout continues unless a second host fails too.
+/// A host's failure to apply key values that have worked before. The host is blamed rather than the
+/// values, so the rollout halts only if a second host fails too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RecoveryFailure {
     pub(crate) host: String,
@@ -154,16 +157,16 @@ impl Rollout {
     /// Returns whether some host has already succeeded with the change that `participant` wants to
     /// apply. Until then, only one healthy host at a time may try the change.
     ///
-    /// A success counts only if it used the key values in `view`. If the participant's hook file or
-    /// templates may have been edited, the success must also have come from an edited hook file or
-    /// template.
+    /// The successful host must have applied the key values in `view`. If the participant's change
+    /// may include an edit of its hook file or templates, the successful host must have applied an
+    /// edit too.
     pub(crate) fn has_tried(&self, participant: &Participant, view: &View) -> bool {
         let RolloutState::Rolling { passed, is_edit } = &self.state else {
             return false;
         };
 
-        // Assume that the hook file was edited if the host's last success is unknown, as it is
-        // after `host forget`.
+        // An edit of the hook file is detected by comparing with the host's last success. If that
+        // record is missing, as after `host forget`, assume that the file was edited.
         let is_unknown = participant.passed.is_none() && !participant.hook.is_new;
         let may_be_edit = is_unknown || participant.is_edit(view);
         passed.has_values_of(view) && (*is_edit || !may_be_edit)

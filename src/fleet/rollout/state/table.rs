@@ -192,7 +192,9 @@ impl RecordTable {
         }
     }
 
-    /// Returns the [`RecordUpdate::documents`] entry that turns `before` into `after`, or `None` if they are equal.
+    /// Returns the name and new JSON of a record that changes from `before` to `after`, for
+    /// [`RecordUpdate::documents`]. The JSON is `None` if the record is removed. Returns `None` if
+    /// the record is unchanged.
     fn rewrite<T: Serialize>(
         &self,
         name: &RecordName,

@@ -74,9 +74,11 @@ impl Run {
         }
     }
 
-    /// Reports the keys that `listing` omits, and checks whether the store was replaced. If the
-    /// cluster ID differs or the store index has gone backwards, resets `self.ledger`, the record
-    /// of handled changes.
+    /// Checks whether the store was replaced, which shows as a different cluster ID or a lower
+    /// store index. If so, resets `self.ledger`, the record of handled changes.
+    ///
+    /// Also reports the keys that `listing` omits because of unusable names or missing read
+    /// permission.
     fn note_store(&mut self, listing: &Listing) {
         self.report(listing);
 
@@ -129,18 +131,18 @@ impl Run {
                 }
                 self.enqueue_past(listing.missed(self.ledger.known(), handled));
             }
-            // Ignore a listing that comes from another cluster, or whose index has gone backwards.
+            // Ignore a listing that comes from another cluster, or whose index is below `handled`.
             // In both cases the watch breaks too, and the hook recovers when the watch reconnects.
             Ok(_) => {}
             Err(error) => self.print(&format!("cannot compare the keys with the state: {error}")),
         }
     }
 
-    /// Queues events that the watch will not deliver: missed changes, or the `get` events with
-    /// which a hook can report the existing keys at startup.
+    /// Queues events that do not come from the watch: missed changes, or the `get` events that
+    /// report the existing keys at startup.
     ///
-    /// Gives each event the index that the hook has already reached, so that handling the event
-    /// does not move the point from which the watch resumes.
+    /// Sets each event's `position` to the index up to which changes are already handled. Handling
+    /// these events therefore leaves the watch's resume point unchanged.
     fn enqueue_past(&mut self, items: Vec<Item>) {
         let position = self.ledger.handled();
         self.backlog = items
@@ -180,7 +182,8 @@ impl Run {
         self.print(&format!("read all keys at index {index}: {count}"));
     }
 
-    /// Queues the changes found by `listing`, followed by `events`, and resumes the watch after the listing's index.
+    /// Queues the differences between `listing` and the hook's known keys, followed by `events`.
+    /// Then resumes the watch after the listing's index.
     fn enqueue_listing(&mut self, listing: &Listing, selection: Selection, mut events: Vec<Item>) {
         let mut items = listing.changes(self.ledger.known(), selection);
         if listing.index <= self.ledger.handled() {

@@ -293,7 +293,6 @@ impl Run {
         }
     }
 
-    /// Returns whether the loop is ready to read another event from the watch.
     fn accepts_events(&self) -> bool {
         self.exit_code.is_none()
             && self.backlog.is_empty()
@@ -359,8 +358,8 @@ impl Run {
                     self.lookout.set_omitted(self.omitted.len());
                 }
 
-                // Register all events of a revision together, so that the revision counts as
-                // handled only after its last event.
+                // Mark all received events as pending before any command runs. Several events can
+                // share one v3 revision, which must count as handled only after the last of them.
                 let new = items.into_iter().filter(|item| self.ledger.take_item(item));
                 self.backlog.extend(new);
                 self.ledger.skip_to(index);

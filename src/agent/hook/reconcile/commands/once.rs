@@ -42,8 +42,8 @@ use crate::fleet::rollout::{Gap, ListedRollout, Phase, View};
 /// The pause between two attempts to write the files.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The polling interval while `etcdctl hook write` or a starting hook holds the lock that
-/// [`lock_gate`] takes.
+/// The interval at which `lock_gate` retries its file lock, while `etcdctl hook write` or a
+/// starting hook holds that lock.
 const GATE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The reason why a hook's files were not written.
@@ -80,8 +80,8 @@ impl From<ApplyError> for OnceError {
 /// Writes a hook's files for `etcdctl hook write`, without running the hook's command. If a file
 /// changes, marks the command as pending, so that the hook service runs it later.
 ///
-/// If writing is blocked for now, succeeds if usable files already exist. Without usable files,
-/// retries until `deadline`.
+/// A temporary obstacle, such as an outage or a halted rollout, may prevent the write. The call
+/// then succeeds if usable files already exist, and otherwise retries until `deadline`.
 ///
 /// # Errors
 ///
@@ -133,8 +133,8 @@ pub(crate) async fn write_once(
 /// Takes the exclusive lock that `etcdctl hook write` holds while it works on this hook. Closing
 /// the returned file releases the lock.
 ///
-/// The hook service also takes this lock at startup. It thus waits for `hook write` to finish,
-/// instead of failing on the locked state file.
+/// `hook write` also locks the hook's state file, which would make a starting hook service fail.
+/// The service therefore calls this function first, to wait until `hook write` has finished.
 pub(crate) async fn lock_gate(plan: &StatePlan) -> Result<File, StateError> {
     let path = plan.state.with_file_name(format!(".{}.gate", plan.name));
     loop {
@@ -194,7 +194,8 @@ async fn try_write(
     install(&mut attempt, prepared).await
 }
 
-/// Returns whether the hook has never acted on this host, and none of its files exists.
+/// Returns whether this is the hook's first run on this host: its state file records no earlier
+/// change, and all its output files are missing.
 fn is_first_run(attempt: &Attempt) -> bool {
     let record = &attempt.record;
     let has_acted = !record.has_never_passed()
@@ -224,9 +225,10 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
         return Ok(attempt.restore().await?);
     }
 
-    // There are no saved files to restore, so render the lost files from the current keys. This
-    // must not apply a new change, which only `etcd-hooks.service` may do. So install the files
-    // only if they equal what the hook last wrote, and the hook has no failed or unfinished change.
+    // There are no saved files to restore, so render the lost files from the current keys. Install
+    // the result only if it equals what the hook last wrote, and the hook has no failed or
+    // unfinished change. Anything else would apply a change, which only `etcd-hooks.service` may
+    // do.
     let prepared = render(attempt).await?;
     let is_settled = matches!(attempt.record.progress, None | Some(Progress::Settled));
     let is_unchanged = prepared.files.as_ref().is_ok_and(|files| {
@@ -371,8 +373,8 @@ fn has_usable_files(plan: &StatePlan) -> bool {
         return true;
     }
 
-    // Require only the files that the hook has written before. A newly added template may have no
-    // file yet, because the hook first needs its rollout turn.
+    // Check for the existence of only those files that the hook has written before. The file of a
+    // newly added template may be missing until the hook gets its rollout turn.
     let mut dests = plan.files.iter().map(|file| &file.dest);
     let written: Vec<&PathBuf> = dests
         .clone()

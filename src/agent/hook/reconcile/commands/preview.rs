@@ -17,14 +17,15 @@ use crate::agent::hook::subject::Subject;
 use crate::agent::hook::v3::Warnings;
 use crate::client::Client;
 
-/// The number of unchanged lines around each difference.
+/// The number of unchanged lines that a diff shows before and after each change.
 const CONTEXT: usize = 3;
 
 /// The time budget for all diffs of a dry run. A minimal diff takes quadratic time to find.
 /// When the budget runs out, diffs are still correct but may be longer.
 const DIFF_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// The minimum time for each file's diff, even when `DIFF_TIME_MAX` is used up. It suffices for a small change.
+/// The time budget that each file's diff gets even when `DIFF_TIME_MAX` is used up. It is enough to
+/// find the minimal diff of a small change.
 const DIFF_TIME_MIN: Duration = Duration::from_millis(20);
 
 /// A file that a hook would write.

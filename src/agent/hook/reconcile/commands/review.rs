@@ -1,11 +1,11 @@
 //! Checks whether a proposed key change would break a hook. The hook files are not available here,
 //! so the check uses what hosts report about their hooks.
 //!
-//! Templates that are stored in keys are rendered with the new values, because type errors appear
-//! only with actual values.
+//! If a template is stored in a key, the check renders it with the new values, because type errors
+//! appear only with actual values.
 //!
-//! An error blocks the change only if the rendering is *exact*: it had all the keys and variables
-//! that the real host has.
+//! A rendering error blocks the change only if the check had all the keys and environment variables
+//! that the real host has (`is_exact`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -99,8 +99,8 @@ impl<'a> Review<'a> {
     /// Checks that a hook's `vars` and templates are still valid after the proposed change. Covers
     /// only templates that are stored in keys.
     ///
-    /// `is_guessed` means that only the hook's template keys are known. Its other settings, such as
-    /// `syntax`, are then guesses.
+    /// `is_guessed` means that all that is known about the hook is which keys store its templates.
+    /// Its other settings, such as `syntax`, are then guesses.
     pub(crate) async fn check(&mut self, hook: &RenderingHook, is_guessed: bool) {
         let Some(first_host) = hook.hosts.first() else {
             return;
@@ -300,10 +300,12 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Adds a rendering error to the review's findings. The finding blocks the change only if the
-    /// template itself is wrong, and the review had all of the host's keys and environment
-    /// (`is_exact`). An error such as a missing key does not block it, because the next change may
-    /// add the key.
+    /// Adds a rendering error to the review's findings. The error blocks the change only if both
+    /// conditions hold:
+    ///
+    /// - The template itself is wrong. A missing key does not count, because the next change may
+    ///   add the key.
+    /// - The review had all of the host's keys and environment (`is_exact`).
     fn add_failure(&mut self, error: &PrepareError, keys: &HookKeys, is_exact: bool, origin: &str) {
         let text = describe_error(error, self.hides_values);
         let is_mistake = is_template_mistake(error) && !keys.is_about_stand_in(&text);

@@ -120,9 +120,11 @@ impl Activation {
             return;
         }
 
-        // Set `has_newer_files`, which can end the turn early, if a key change has produced
-        // different files. Ignore files that match those on disk, as happens when the keys are
-        // reverted during a rollback. Counting them as newer would abort the rollback's `verify`.
+        // Set `has_newer_files` if a key change has produced different files. The flag can end the
+        // turn early.
+        //
+        // Ignore rendered files that match the files on disk, as happens when the keys are reverted
+        // during a rollback. Setting the flag then would abort the rollback's `verify`.
         let needs_no_write =
             |file: &Rendered| file.is_in_place() || is_left_alone(plan, record, file);
         let differ = |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(needs_no_write);
@@ -138,11 +140,11 @@ impl Activation {
 }
 
 impl Attempt {
-    /// Begins a turn by withdrawing the services' announcements, and returns once the files may be
-    /// replaced.
+    /// Begins a turn by withdrawing the services' announcements, and returns once the hook's output
+    /// files may be replaced.
     ///
-    /// With `is_resumed`, the turn skips both the withdrawal and the hook's command. Set it if the
-    /// command has already succeeded with these files, or if only `verify` needs to run.
+    /// Set `is_resumed` if the hook's command has already succeeded with the new files, or if only
+    /// `verify` needs to run. The turn then skips both the withdrawal and the command.
     pub(crate) async fn withdraw(
         &mut self,
         terms: &TrialTerms,
@@ -286,7 +288,8 @@ impl Attempt {
         Ok(())
     }
 
-    /// Executes the turn's actions until the turn ends or asks for the files to be replaced.
+    /// Executes the actions that the turn's state machine requests. Returns when the turn ends, or
+    /// when the caller must replace the files (`TurnAction::Replace`).
     async fn drive(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
         loop {
             let action = activation.decide(&self.plan, &self.record).await;
@@ -348,8 +351,8 @@ impl Attempt {
             activation.failure = Some((outcome, self.output.take()));
         }
 
-        // Check whether the cluster is reachable, so that a new cluster outage is not mistaken for
-        // a failure of the service.
+        // The command or `verify` has failed. Probe the cluster now, so that a cluster outage that
+        // has just begun is not mistaken for a failure of the service.
         if activation.turn.phase() == TurnPhase::Returning {
             activation.observer.probe_cluster().await;
         }

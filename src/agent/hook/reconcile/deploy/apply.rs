@@ -58,12 +58,11 @@ pub(crate) struct TrialRecovery {
     /// The last successfully applied files, if they have yet to be saved to disk for a future
     /// rollback.
     pub(crate) unsaved: Option<FileSet>,
-    /// The files that the running rollback restores, if they were rendered from the last key values
-    /// that succeeded on all hosts. `None` outside a rollback, or if the rollback restores the
-    /// files that last succeeded on this host.
+    /// The files that last succeeded on all hosts, while a rollback is restoring them. `None`
+    /// outside a rollback, or if the rollback restores this host's own last good files instead.
     pub(crate) proven: Option<FileSet>,
-    /// Open handles to the replaced files. They keep the files' disk blocks allocated, which
-    /// reserves space for a rollback.
+    /// Open handles to the replaced files, which keep those files' disk blocks allocated. A
+    /// rollback first closes the handles, to free space for the files that it restores.
     pub(crate) replaced: Vec<File>,
     /// Whether the hook's command succeeded during the last rollback, but a later step, such as
     /// `verify`, failed. The service may just have been slow to start, so the next rollback attempt
@@ -101,8 +100,9 @@ pub(crate) struct Change {
     pub(crate) edited: Vec<Rendered>,
     /// The new files, once they are in place and have passed the hook's check.
     pub(crate) installed: Option<UncheckedFiles>,
-    /// The lock that excludes other hooks of the same service. It is declared after `installed`, so that dropping the change
-    /// restores the old files before it releases the lock.
+    /// The lock that keeps other hooks from making the same service load this hook's unchecked
+    /// files. It is declared after `installed`, so that dropping the change restores the old files
+    /// before it releases the lock.
     pub(crate) service_lock: Option<Lock>,
     deferred: Option<DeferredWork>,
 }
@@ -131,7 +131,8 @@ pub(crate) enum ApplyError {
     Prepare(Arc<PrepareError>),
     #[error("{0}")]
     Write(WriteError),
-    /// The files were left unchanged, because keys seem to be missing. Contains the reason.
+    /// The files were left unchanged, because the hook's keys may be incomplete, for example after
+    /// it has lost permission to read some of them. Holds the reason.
     #[error("nothing was changed: {0}")]
     Held(String),
     #[error("cannot write the state file {0}: {1}")]
@@ -158,7 +159,6 @@ pub(crate) enum ApplyError {
     Postponed(String),
     #[error("stopped waiting for the service, because a key change alters the rendered files")]
     Superseded,
-    /// The hook was stopped before the new files were verified.
     #[error("stopped before the files had passed; going on at the next start")]
     Interrupted,
     /// The thread that writes the files panicked.
@@ -256,7 +256,8 @@ impl ApplyError {
 }
 
 impl Attempt {
-    /// Writes the new files beside the old ones, and checks them.
+    /// Writes the newly rendered files beside the files that they will replace. Validates each new
+    /// file with its template's `check` command.
     pub(crate) async fn write_and_check(&self, prepared: Prepared) -> Result<Change, ApplyError> {
         let Prepared {
             index,
@@ -407,8 +408,8 @@ impl Attempt {
         let (new, saved) = tokio::join!(writing, self.save());
         if new.is_err() && saved.is_ok() {
             self.record = before;
-            // Ignore a failure to save. The command then stays marked as pending, which only causes
-            // one extra run.
+            // The new files could not be written, so save the previous state again. Ignore an
+            // error: the command then stays marked as pending, which only causes one extra run.
             let _ = self.save().await;
         }
         let new = new?;
@@ -439,9 +440,8 @@ impl Attempt {
     /// last succeeded, because a new backup would overwrite the last working version.
     fn select_backups(&mut self, new: &mut [NewFile]) {
         if self.record.is_command_pending && self.record.working.is_empty() {
-            // A state file from an older release lacks `record.working`, the files' digests from
-            // before the pending change. Copy them from `record.files`, where older releases kept
-            // them.
+            // `record.working` holds each file's digest from before the pending change. Older
+            // releases kept those digests in `record.files` instead, so copy them from there.
             for FilePlan { dest, .. } in &self.plan.files {
                 let before = self.record.files.get(dest).cloned();
                 let before = before.unwrap_or_else(|| String::from("unknown"));
@@ -542,8 +542,8 @@ fn write_new(
     record: &RenderRecord,
     files: Vec<Rendered>,
 ) -> Result<Differing, WriteError> {
-    // The hook's `check` runs with the new files temporarily in place. If an earlier attempt failed
-    // to put the old files back afterwards, do that first.
+    // Restore the old files first, in case an earlier attempt installed new files for the hook's
+    // `check` and then failed to put the old files back.
     restore_old_files(plan)?;
     plan.create_directories()?;
 

@@ -43,7 +43,10 @@ pub(crate) fn open_replaced(plan: &StatePlan, new: &[NewFile]) -> Vec<File> {
 
 impl DeferredWork {
     /// Renames the new files over the old ones, and starts to sync their directories in the
-    /// background. `replaced` comes from [`open_replaced`]. This function does blocking I/O.
+    /// background. This function does blocking I/O.
+    ///
+    /// `replaced` holds the old files open, which postpones the work of freeing their blocks (see
+    /// [`open_replaced`]).
     pub(crate) fn replace(new: &[NewFile], replaced: Vec<File>) -> Result<Self, WriteError> {
         let mut directories = Vec::new();
         for file in new {

@@ -14,9 +14,9 @@ use crate::agent::hook::reconcile::plan::FilePlan;
 use crate::agent::hook::reconcile::storage::unchecked::UncheckedFiles;
 use crate::agent::hook::shutdown::Stage;
 
-/// The timeout for acquiring the lock that serializes hooks whose `check` runs the same program.
-/// After this time, a hook proceeds without the lock, so that hooks that wait for each other cannot
-/// deadlock.
+/// The timeout for the lock that hooks share if their `check` commands run the same program, such
+/// as `nginx`. After this time, a hook proceeds without the lock, to avoid a deadlock between
+/// hooks.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The polling interval while another hook holds a service's lock.
@@ -52,8 +52,9 @@ impl Attempt {
         Ok(())
     }
 
-    /// Runs each template's check command on a copy of its file, even though the file is unchanged.
-    /// This is needed because a new version of the hook may have different checks.
+    /// Runs the templates' `check` commands on copies of the files that `change` leaves unchanged.
+    /// A new definition of the hook may have different checks, which those files have not passed
+    /// yet.
     pub(crate) async fn check_unchanged(
         &self,
         mut files: Vec<Rendered>,

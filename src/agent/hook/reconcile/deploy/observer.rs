@@ -184,9 +184,9 @@ impl UnitHistory {
         } else if state.is_stopped() {
             UnitProgress::Stopped
         } else if state.is_starting() || state.has_failed() {
-            // A unit that has failed but is not `is_stopped` may be about to restart, so report it
-            // as `Starting`. The hook's command may have killed the service on purpose, relying on
-            // `Restart=`.
+            // Report a failed unit as `Starting` too. It is not `is_stopped`, so systemd may be
+            // about to restart it. For example, the hook's command may have killed the service on
+            // purpose, relying on `Restart=`.
             UnitProgress::Starting
         } else {
             UnitProgress::Running

@@ -63,8 +63,9 @@ impl TurnProcess {
         self.raise(Stage::Terminating);
     }
 
-    /// Waits up to one `TICK` for the process to end, and returns its outcome if it does. First
-    /// terminates or kills the process if the hook's `shutdown` stage requires that.
+    /// Waits up to one `TICK` for the child process to end, and returns its outcome if it does.
+    /// Before waiting, passes the hook's `shutdown` stage on to the child, which may terminate or
+    /// kill the child.
     pub(crate) async fn wait(&mut self, shutdown: Stage) -> Option<Outcome> {
         if !self.is_running() {
             sleep(TICK).await;

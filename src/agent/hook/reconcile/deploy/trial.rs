@@ -141,8 +141,9 @@ impl Attempt {
             }
         }
 
-        // Run the check before withdrawing the services, so that invalid files cause no downtime.
         change.is_forced = self.plan.is_guarded() || untried == UntriedSteps::Command;
+
+        // Run the check before withdrawing the services, so that invalid files cause no downtime.
         Box::pin(self.check_together(&mut change)).await?;
 
         // The hook may be resuming an interrupted change, for example because its command rebooted
@@ -214,9 +215,11 @@ impl Attempt {
         }
 
         if self.plan.verify.is_some() {
-            // Run only `verify`: passing `true` to `withdraw` skips both the withdrawal and the
-            // command. The service is not restarted, so wait for `healthy-for` only if the hook
-            // sets it explicitly.
+            // Run only `verify`. The call of `withdraw` merely begins the turn, because its `true`
+            // argument (`is_resumed`) skips the withdrawal and the command.
+            //
+            // Since the service is not restarted, `verify` needs to keep passing only if the hook
+            // sets `healthy-for` explicitly.
             let terms = TrialTerms {
                 hold: self.plan.hook.healthy_for.unwrap_or_default(),
                 ..terms.clone()
@@ -254,8 +257,8 @@ impl Attempt {
     /// Recreates lost output files from the rendered files in `prepared`, without running the
     /// hook's command. Returns whether the files were written.
     ///
-    /// Replaces no file if `prepared` differs from what the hook last applied, because that would
-    /// apply a new change.
+    /// Writes the files only if they are the same as those that the hook last applied. Writing
+    /// different files would apply a new change.
     pub(crate) async fn rewrite(&mut self, prepared: Prepared) -> Result<bool, ApplyError> {
         let change = self.write_and_check(prepared).await?;
         if change.digests != self.record.files {
@@ -267,9 +270,9 @@ impl Attempt {
         Ok(true)
     }
 
-    /// Reads the current output files, to keep them for a later rollback. If another program has
-    /// edited a file (`change.edited`), keeps the rendered content instead of the edited content.
-    /// Returns `None` if the hook never rolls back.
+    /// Reads the current output files, to keep them for a later rollback. For a file that another
+    /// program has edited (`change.edited`), keeps the template's output instead of the content on
+    /// disk. Returns `None` if rollback is disabled.
     async fn capture(&self, change: &Change, state: &str) -> Result<Option<FileSet>, ApplyError> {
         if !self.plan.rolls_back {
             return Ok(None);
@@ -354,9 +357,9 @@ impl Attempt {
         let record = self.record.clone();
         let unsaved = self.find_unsaved_files();
         let good = in_thread(move || {
-            // The hook's `check` runs with the new files temporarily in place. If a failed check
-            // left them there, put the old files back first. Doing so later would overwrite the
-            // last good files, which are restored below.
+            // First revert any files that were installed temporarily for the hook's `check` and are
+            // still in place. If they were reverted later, that would overwrite the last good
+            // files, which are restored below.
             restore_old_files(&plan)?;
             let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
             Ok(good.without_edited(&plan, &record))
@@ -443,7 +446,8 @@ impl Attempt {
         result
     }
 
-    /// Refreshes the commands' environment variables, because the cluster's members may have changed.
+    /// Recomputes the environment variables for the hook's commands. The variables include the
+    /// members' URLs, which may have changed.
     pub(crate) fn refresh_context(&mut self) {
         self.context = hook_variables(&self.plan.name, &self.client);
     }

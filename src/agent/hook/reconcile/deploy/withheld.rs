@@ -31,10 +31,10 @@ impl Attempt {
         self.recovery.withheld = Withheld::default();
     }
 
-    /// Lets the services that the hook withdrew for a change be announced again.
+    /// Allows announcers to announce the services that the hook withdrew for a change.
     ///
-    /// Does nothing if the hook names them in its `services` setting and its command has not
-    /// succeeded yet. This keeps clients away from a service whose files are unverified.
+    /// Does nothing if the services are named in the hook's `services` setting, and the hook's
+    /// command is still pending. This keeps clients away from a service whose files are unverified.
     pub(crate) fn release_unless_pending(&mut self) {
         if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
             self.release_services();

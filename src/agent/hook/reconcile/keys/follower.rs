@@ -41,7 +41,8 @@ pub(crate) struct TreeRequest {
     pub(crate) is_linearizable: bool,
 }
 
-/// The state of a shared watch, as published to the hooks that use it.
+/// The state of a watch that hooks on the same keys share. The watch's task publishes it to those
+/// hooks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FeedState {
     /// A counter that tells hooks to render again. It increases when a watch event or a full read
@@ -50,8 +51,8 @@ pub(crate) struct FeedState {
     /// The store index up to which the changes of the watched keys have been received.
     pub(crate) index: u64,
     /// The index of the last watch event that was skipped because a full read of the keys already
-    /// included its change. A skipped event does not advance `version`, but hooks must still report
-    /// its index as applied, because an announcer may be waiting for it.
+    /// included its change. Such an event does not advance `version`. Hooks must still report this
+    /// index as applied, because an announcer may be waiting for them to apply its write.
     pub(crate) overtaken: u64,
     /// The index from which the keys have been followed without interruption.
     pub(crate) start: u64,
@@ -90,9 +91,9 @@ pub(crate) struct Follower {
     /// keys cannot be taken until every watch has delivered its events up to the index
     /// `replica.barrier`.
     probe_at: Instant,
-    /// The deadline for all watches to catch up to `replica.barrier`, the store index at which the
-    /// next snapshot of the keys is taken. After the deadline, the keys are reread from the cluster
-    /// instead.
+    /// The deadline for all watches to reach `replica.barrier`, the store index of the next
+    /// snapshot of the keys. If the watches miss the deadline, the keys are reread from the
+    /// cluster.
     settle_by: Instant,
     list_at: Instant,
 }
@@ -428,19 +429,19 @@ impl Follower {
         let (member, _) = watched.max_by_key(|(_, part)| part.tree.index)?;
         let status = fetch_status(&self.client, member.as_ref()?).await.ok()?;
 
-        // Return the index only if the server is oxetcd. Before the snapshot is taken, `probe` asks
-        // the server whether the watches have received all events up to this index. Other etcd
-        // implementations cannot answer that, and may lose events. For them, `None` makes the
-        // caller reread all keys instead.
+        // Return the index only if the server is oxetcd. `probe` will later ask the server whether
+        // the watches have received all events up to this index. Other etcd implementations cannot
+        // answer that, and may lose events. For those servers, return `None`, which makes the
+        // caller reread all keys.
         (status.is_oxetcd && status.index >= at_least).then_some(status.index)
     }
 
     /// Checks whether each watch has delivered all events up to `replica.barrier`, the index at
     /// which the next snapshot of the keys is taken.
     ///
-    /// A watch that is behind that index may simply have had no events, so this asks a member
-    /// whether any are in flight. Rereads the keys if that request fails, or if the events do not
-    /// arrive by `settle_by`.
+    /// If a watch has not reached that index, either its keys are unchanged or its events are still
+    /// in flight. Asks a member which is the case. Rereads the keys if that request fails, or if
+    /// the events do not arrive by `settle_by`.
     async fn probe(&mut self) -> Result<(), Box<KeyReadError>> {
         let Some(barrier) = self.replica.barrier else {
             return Ok(());
@@ -473,8 +474,9 @@ impl Follower {
         }
 
         if subject.api == Api::V3 {
-            // Check that no key was written or deleted since revision `reached`. A write makes
-            // `count_if_unwritten` return `None`, and a deletion lowers the count.
+            // The local copy is up to date if no key was written or deleted since revision
+            // `reached`. `count_if_unwritten` returns `None` after a write, and fewer keys than
+            // `tree.range_keys` after a deletion.
             let count =
                 v3::count_if_unwritten(&self.client, subject, tree.coverage, *reached, barrier);
             return Ok(count.await? == Some(tree.range_keys));

@@ -10,8 +10,8 @@ use crate::agent::hook::subject::Subject;
 use crate::client::Client;
 use crate::fleet::hook_keys::HookPrefixes;
 
-/// The watches on the prefixes that hold hook definitions. Each watch has a copy of its state as of
-/// the last `mark_seen`, for detecting new changes.
+/// The watches on the prefixes that hold hook definitions. Each is paired with the state that it
+/// had at the last call of `mark_seen`, so that later changes can be detected.
 pub(crate) struct PrefixWatch(Vec<(Rc<Feed>, FeedState)>);
 
 impl PrefixWatch {

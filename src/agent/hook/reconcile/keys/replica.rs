@@ -85,9 +85,9 @@ impl Replica {
     /// Replaces the cached keys with freshly read `trees`, which must include every change received
     /// so far.
     ///
-    /// Discards any buffered watch events, because `trees` already has their changes. Returns the
-    /// highest index among the discarded events. The hook must still report that index as applied,
-    /// because an announcer may be waiting for it.
+    /// Discards any buffered watch events, because `trees` already has their changes, and returns
+    /// their highest index. The hook must still report that index as applied. An announcer may have
+    /// made that change, and be waiting for the hook to apply it.
     pub(crate) fn replace(&mut self, trees: Vec<Tree>) -> Option<u64> {
         for (part, tree) in self.parts.iter_mut().zip(trees) {
             part.reached = tree.index;
@@ -98,9 +98,10 @@ impl Replica {
         held.iter().map(|(_, changes)| changes.last_index()).max()
     }
 
-    /// Applies a watch's changes to `self.parts[at]`, and returns whether any were applied. While a
-    /// snapshot of the keys is being taken at index `self.barrier`, later changes are buffered
-    /// instead.
+    /// Applies a watch's changes to `self.parts[at]`, and returns whether any were applied.
+    ///
+    /// If `self.barrier` is set, a snapshot of the keys is being taken at that index. Changes after
+    /// that index are then buffered, to keep them out of the snapshot.
     pub(crate) fn apply(&mut self, at: usize, mut changes: Changes) -> bool {
         let last = changes.last_index();
         let limit = self.barrier.unwrap_or(u64::MAX);

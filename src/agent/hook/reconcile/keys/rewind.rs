@@ -20,13 +20,14 @@ use crate::fleet::rollout::View;
 enum PastSource {
     /// The store's own history of v2 events or v3 revisions.
     Store,
-    /// A fallback for when the store's history no longer reaches back to the wanted index.
+    /// The store's history at a later index, used if the wanted index has already been dropped from
+    /// that history.
     ///
-    /// It reads the keys at a later index at which they probably still had the wanted values: just
-    /// before the next write, judging by the modification indices of the existing keys. `read_past`
-    /// checks this guess against the wanted digest.
+    /// The later index is just before the next known write to the watched keys, so the keys
+    /// probably still had the wanted values. `read_past` verifies this by comparing digests.
     RecentStore,
-    /// The audit log that `etcdctl history` shows. It covers only some prefixes.
+    /// The audit log that `etcdctl history` shows. It has only the changes below the key prefixes
+    /// that it tracks.
     History,
 }
 

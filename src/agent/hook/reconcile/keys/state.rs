@@ -30,11 +30,12 @@ pub(crate) const SETTLE_MAX: Duration = Duration::from_secs(3);
 /// The maximum number of attempts to read several keys consistently, at the same store index.
 const ATTEMPTS_MAX: usize = 8;
 
-/// The number of attempts in which `read_parts` replays events to get a consistent snapshot.
+/// The maximum number of times that `read_parts` tries to get a consistent snapshot by replaying
+/// events.
 ///
-/// Each watched key is read separately, so the results may be at different store indices. Replaying
-/// brings the older results up to date. Later attempts instead check with a second read that the
-/// older results are still current.
+/// Each watched key is read separately, so the results may be at different store indices. A replay
+/// brings the older results up to date. If all replays fail, `read_parts` instead reads the keys
+/// twice, and accepts the results if both reads agree.
 const REPLAYS_MAX: usize = 2;
 
 #[derive(Debug, thiserror::Error)]
@@ -102,9 +103,9 @@ pub(crate) async fn read_part(
     earlier: Option<&Tree>,
     warnings: &mut Warnings,
 ) -> Result<Tree, ReadError> {
-    // The user may lack permission to read some of the hook's keys. `listed` says whether this read
-    // includes all of those keys, and `watched` says whether the watch does. In v3, the permissions
-    // may allow a complete read but only a partial watch.
+    // Read the keys. The user may lack permission for some of them, so also note which keys this
+    // read covers (`listed`), and which the watch covers (`watched`). In v3, the permissions may
+    // allow a complete read but only a partial watch.
     let (mut tree, listed, watched) = if subject.api == Api::V2 {
         let (index, node, coverage) = listing::read_tree(client, subject, index).await?;
         (Tree::new(&subject.key, index, node), coverage, coverage)
@@ -138,10 +139,10 @@ pub(crate) async fn read_part(
 /// consistent snapshot. Their indices can differ, because they were read one after another. On
 /// failure, returns the watched key of the tree that could not be updated.
 ///
-/// Normally replays the events that a tree has missed. If that keeps failing, the caller sets
-/// `may_compare`. This function then only advances a tree's index, after a second read has shown
-/// that the tree is still current. That check misses a key that was created and deleted between the
-/// two reads.
+/// - By default, replays the events that each tree has missed.
+/// - With `may_compare`, reads the keys again, and advances a tree's index if its keys are
+///   unchanged. This misses a key that was created and deleted between the two reads, so the caller
+///   uses it only after replays have failed.
 async fn align<'s>(
     client: &Arc<Client>,
     subjects: &'s [Subject],

@@ -90,9 +90,9 @@ impl WriteError {
 #[derive(Debug)]
 pub(crate) struct NewFile {
     pub(super) dest: PathBuf,
-    /// The new file's temporary path, resolved through the directory descriptor in `old`. Dropping
-    /// this field deletes the file, which needs that descriptor. So this field must be declared
-    /// before `old`.
+    /// The temporary path of the new file. Dropping this field deletes the file through the
+    /// directory descriptor in `old`. This field is therefore declared before `old`, so that it is
+    /// dropped first.
     temporary: TempPath,
     /// The path of the old file, relative to an open directory descriptor. The descriptor keeps
     /// another user from redirecting the path by replacing the directory.
@@ -397,7 +397,8 @@ pub(super) fn replace_all(files: &[NewFile]) -> Result<(), WriteError> {
     files.iter().try_for_each(sync)
 }
 
-/// Does the same as [`replace_all`], but leaves the syncs of the directories to the caller.
+/// Renames the new files over the old ones. If one rename fails, the earlier ones are undone.
+/// Unlike [`replace_all`], does not sync the directories.
 pub(super) fn rename_all(files: &[NewFile]) -> Result<(), WriteError> {
     for (index, file) in files.iter().enumerate() {
         let Err(error) = file.replace() else {

@@ -65,18 +65,18 @@ pub(crate) struct SourceCheck {
     /// The sequence number of the latest request from `etcdctl rollout wait` that this hook has
     /// answered, by rereading its file and keys.
     pub(crate) confirmed: u64,
-    /// Whether `etcdctl rollout wait` has asked the hook to confirm that it is up to date, but the
-    /// hook file on disk differs from the running version.
+    /// Whether the hook file on disk differs from the running version. Checked only when `etcdctl
+    /// rollout wait` asks the hook to confirm that it is up to date.
     pub(crate) is_outdated: bool,
 }
 
 impl SourceCheck {
-    /// Hashes the hook's settings and templates, and decides whether the hook can confirm to
-    /// `etcdctl rollout wait` that it is up to date. It cannot if the hook file on disk differs
-    /// from the running version.
+    /// Hashes the hook's settings and templates, and answers a request from `etcdctl rollout wait`
+    /// to confirm that the hook is up to date. The hook confirms only if its file on disk matches
+    /// the running version.
     ///
-    /// `rollout wait` asks for that confirmation with numbered requests. `probe` is the latest
-    /// request, and `confirmed` is the last one that the hook has answered.
+    /// `probe` is the number of the latest request, and `confirmed` is the number of the last
+    /// request that the hook has confirmed.
     pub(crate) fn run(plan: &StatePlan, probe: u64, confirmed: u64) -> Self {
         // Use a constant digest if the hook's definition is stored in a key. Edits to that
         // definition are already detected as key changes.
@@ -189,11 +189,10 @@ async fn try_prepare(
     .await
 }
 
-/// Renders templates in the sandbox process.
+/// Renders templates in the sandbox process, and updates the cache `plan.order_verdicts`.
 ///
-/// Passes the cache `plan.order_verdicts` to the sandbox, and stores the updated cache afterwards.
-/// The cache avoids rendering a template twice to learn whether the order of mapping entries
-/// affects its output.
+/// That cache records whether sorting mappings by key changes a template's output. Finding that out
+/// takes a second rendering.
 async fn run_job(
     plan: &StatePlan,
     mut job: Job,

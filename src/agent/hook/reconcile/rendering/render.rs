@@ -74,8 +74,8 @@ pub(crate) struct Templates<'h> {
     pub(crate) hook: &'h Hook,
     /// The directory against which a relative `source` path is resolved.
     pub(crate) directory: &'h Path,
-    /// The environment variables for `env()`. Templates that are stored in keys get only the hook's
-    /// own `environment` instead.
+    /// The environment variables that a template can read with `env()`. A template that is stored
+    /// in a key instead sees only the variables in the hook's `environment` setting.
     pub(crate) environment: &'h BTreeMap<String, String>,
     pub(crate) read_file: fn(&Path) -> Result<String, PrepareError>,
 }

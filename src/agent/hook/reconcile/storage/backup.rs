@@ -15,11 +15,13 @@ use crate::agent::hook::reconcile::output::{self, NEW};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::host::atomic_file;
 
-/// The prefix of the backups that releases up to 0.2.0 kept beside the files.
+/// The file name prefix of the backups that releases up to 0.2.0 kept beside the rendered files.
 const OLD: &str = ".etcd-old-";
 
-/// Returns the path for the backup of `dest`. Returns `None` if `dest` is on a tmpfs and the backup
-/// would be on a disk, because the file may contain secrets.
+/// Returns the path for the backup of `dest`.
+///
+/// A file on a tmpfs may contain secrets that must stay off the disk. For such a file, returns
+/// `None` if the backup would be on a disk.
 pub(crate) fn locate(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
     let directory = plan.state.with_file_name("backups");
     let mut path = directory.join(dest.strip_prefix("/").ok()?);
@@ -39,7 +41,8 @@ pub(crate) fn save(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<(
     };
 
     let write = || {
-        // Use 0700, because the original may rely on its directory's permissions.
+        // Make the backup's directory private (0700), because the original file may be protected
+        // only by its own directory's permissions.
         let directory = path.parent().unwrap_or(&path);
         DirBuilder::new()
             .recursive(true)

@@ -37,12 +37,13 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     claims.collect()
 }
 
-/// Carries `is_command_pending` over to a renamed hook from the state file of its old name. Without
-/// this, the renamed hook could find its files up to date, skip the command, and leave the service
-/// down. Applies only to hooks that are defined in keys.
+/// Sets `is_command_pending` if this hook was renamed while its command was pending. Without this,
+/// the renamed hook could find its files up to date, skip the command, and leave the service down.
+/// Applies only to hooks that are defined in keys.
 ///
-/// The old name is read from the lock files of the hook's outputs, so call this before [`claim`]
-/// overwrites it. Saves `record` at once, because the rename cannot be detected again later.
+/// The hook's old name is read from the lock files of its outputs. Call this before [`claim`],
+/// which writes the new name there. Saves `record` at once, because the rename is undetectable
+/// after that.
 pub(crate) fn inherit_pending_command(
     plan: &StatePlan,
     file: &RecordFile,

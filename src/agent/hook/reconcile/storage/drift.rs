@@ -23,9 +23,9 @@ pub(crate) struct DriftDetector {
     signature: Signature,
     /// The digest that each output file was expected to have at the last inspection.
     written: BTreeMap<PathBuf, String>,
-    /// The output files that have existed at some point since the hook started. The flag says
-    /// whether the file has been seen with its configured `mode` and `owner`. Only then is a wrong
-    /// mode or owner reported as another program's change.
+    /// The output files that have existed at some point since the hook started. The value is true
+    /// once the file has had its configured `mode` and `owner`. From then on, a wrong mode or owner
+    /// is reported as drift.
     seen: BTreeMap<PathBuf, bool>,
     /// Whether a call of [`correct_attributes`] is due, to restore the files' mode and owner. Set
     /// when `inspect` finds a file that another program has changed.
@@ -46,9 +46,9 @@ impl DriftDetector {
         record: &RenderRecord,
         now: u64,
     ) -> BTreeMap<PathBuf, ForeignChange> {
-        // Clear `had_attributes` for each file that the hook has rewritten, because a rollback may
-        // have restored an older mode. While that flag is set, a mode or owner that differs from
-        // the hook's settings is blamed on another program.
+        // While `had_attributes` is set, a mode or owner that differs from the hook's settings is
+        // blamed on another program. Clear the flag for each file that the hook has rewritten,
+        // because the hook's own rollback may have restored an older mode.
         for (dest, had_attributes) in &mut self.seen {
             *had_attributes &= self.written.get(dest) == record.files.get(dest);
         }
@@ -108,9 +108,9 @@ impl DriftDetector {
             return Some(Deviation::Content(content));
         }
 
-        // Report a wrong mode or owner as drift only if the file matched the hook's `mode` and
-        // `owner` earlier. If it never matched, someone may have edited those settings rather than
-        // the file.
+        // Report a wrong mode or owner as drift only if the file has matched the hook's `mode` and
+        // `owner` settings before. A file that never matched may be untouched, and differ only
+        // because someone edited those settings.
         (*had_attributes && !has_attributes).then_some(Deviation::Attributes)
     }
 
@@ -155,9 +155,9 @@ pub(crate) fn correct_attributes(
             continue;
         }
 
-        // If the hook can roll back, skip a file whose `mode` or `owner` setting differs from the
-        // file's last good version. That setting may have caused a rollback, and
-        // `correct_attributes` would apply the setting again.
+        // If the hook can roll back, apply the configured `mode` and `owner` only if the file's
+        // last good version had them too. A newer setting may have failed and been rolled back, and
+        // must not be reapplied here.
         if !plan.rolls_back || !FileSet::has_other_attributes(plan, file) {
             result = result.and(output::correct_attributes(
                 &file.dest, file.mode, file.owner,

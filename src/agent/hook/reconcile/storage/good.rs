@@ -82,9 +82,9 @@ impl FileSet {
             .retain(|dest, _| plan.files.iter().any(|file| file.dest == *dest));
         set.complete(plan, record)?;
 
-        // `set`, the saved copy of the last good files, can be stale if the disk was full after the
-        // last successful change. `record.files` has the correct digests. If the installed files
-        // match those digests and `set` does not, use the installed files.
+        // `set`, the saved copy of the last good files, is stale if a full disk kept it from being
+        // updated. Detect that with `record.files`, which has the digests of the real last good
+        // files. If only the installed files match those digests, use them instead of `set`.
         if !record.is_command_pending
             && !set.has_digests(&record.files)
             && let Ok(present) = Self::capture(plan)
@@ -123,7 +123,9 @@ impl FileSet {
         self.format = FORMAT;
         for file in &plan.files {
             if let Some(good) = self.files.get_mut(&file.dest) {
-                // Adopt the current attributes, so that a rollback does not undo a later `chmod` or `setfacl`.
+                // If the file still has its last good content, save its current attributes. A
+                // rollback then preserves any `chmod` or `setfacl` that was run since the content
+                // was saved.
                 if !record.is_command_pending
                     && let Ok(found) = Entry::read(&file.dest)
                     && found.has_content_of(good)
@@ -144,19 +146,20 @@ impl FileSet {
         Ok(())
     }
 
-    /// Stores the rendered content of `file` in this set, in place of the content read from disk.
-    /// This keeps an external edit from being saved as the last good version.
+    /// Sets the content that a rollback restores for `file` to the rendered content. The content
+    /// that was read from disk may include another program's edit, which must not become the last
+    /// good version.
     pub(crate) fn set_content(&mut self, file: &Rendered) {
         if let Some(Entry::File { base64, .. }) = self.files.get_mut(&file.dest) {
             *base64 = STANDARD.encode(&file.content);
         }
     }
 
-    /// Returns this set of rollback files without those that another program has edited, so that a
-    /// rollback preserves the edits. Changes nothing unless the hook has `drift: report`.
+    /// Removes the files that another program has edited from this rollback set, so that a rollback
+    /// preserves the edits. Applies only to a hook with `drift: report`.
     ///
-    /// A file stays in the set if the hook's own last write differs from the saved copy, because
-    /// the rollback must undo that write.
+    /// An edited file stays in the set if the hook has also changed it since the set was saved,
+    /// because the rollback must undo the hook's change.
     pub(crate) fn without_edited(mut self, plan: &StatePlan, record: &RenderRecord) -> Self {
         if plan.leaves_edits() {
             self.files.retain(|dest, good| {

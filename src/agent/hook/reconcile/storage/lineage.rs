@@ -17,14 +17,16 @@ const VERSIONS_MAX: usize = 16;
 /// The content of each file, in base64.
 pub(crate) type Contents = BTreeMap<PathBuf, String>;
 
-/// The data that lets a hook roll back to the files that last succeeded on all hosts. Those may be
-/// older than this host's last good files, so one older set of files can be kept. Each set is
-/// identified by the versions of the keys that render to it.
+/// The data that lets a hook roll back to the files that last succeeded on all hosts.
+///
+/// This host's last good files may have succeeded only here, so `earlier` can hold one older set of
+/// files. For both sets, `values` records which key values the files were rendered from.
 ///
 /// Releases older than 0.4.0 ignore this data, and drop it when they save.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Lineage {
-    /// The digest of each version of the keys that renders to the last good files, newest first.
+    /// Digests of the key values that produced the last good files, newest first. There can be
+    /// several (up to `VERSIONS_MAX`), because a key change may leave the rendered files unchanged.
     values: Vec<String>,
     earlier: Option<EarlierFiles>,
 }
@@ -40,9 +42,11 @@ impl Lineage {
         self.values.is_empty()
     }
 
-    /// Records that a successful change has replaced the last good files. Saves the replaced files'
-    /// `contents` in `self.earlier`, unless that is already set. A rollback may need them, because
-    /// the new files may have succeeded only on this host.
+    /// Records that a change has succeeded on this host, and has replaced the last good files.
+    /// `contents` holds the replaced files.
+    ///
+    /// The change may still fail on other hosts, so `contents` is kept in `self.earlier` for a
+    /// rollback. If `self.earlier` already holds older files, those are kept instead.
     pub(crate) fn replace_files(&mut self, contents: Contents) {
         let values = std::mem::take(&mut self.values);
         if self.earlier.is_none() && !values.is_empty() {
@@ -50,8 +54,7 @@ impl Lineage {
         }
     }
 
-    /// Records another version of the keys that renders to the last good files. `state` is the
-    /// digest of that version.
+    /// Records that the key values with the digest `state` produce the last good files.
     pub(crate) fn add_state(&mut self, state: &str) {
         let values = to_values(state);
         self.values.retain(|known| *known != values);
@@ -59,12 +62,11 @@ impl Lineage {
         self.values.truncate(VERSIONS_MAX);
     }
 
-    /// Discards `self.earlier`, the rendered files from before this host's last good files, unless
-    /// a rollback may need them.
+    /// Discards the older set of rendered files (`self.earlier`), unless a rollback may need it.
     ///
-    /// A rollback may have to restore the key values that last succeeded on all hosts, whose digest
-    /// is `state`. So `self.earlier` is kept if it matches those values and the last good files do
-    /// not.
+    /// A rollback may return to the key values that last succeeded on all hosts. `state` is the
+    /// digest of those values. The older set is kept if it was rendered from those values, and this
+    /// host's last good files were not.
     pub(crate) fn keep_proven(&mut self, state: Option<&str>) {
         let is_proven =
             |values: &[String]| state.is_some_and(|state| values.contains(&to_values(state)));
@@ -78,9 +80,9 @@ impl Lineage {
         }
     }
 
-    /// Returns the files that preceded the hook's last good files, or `None` if they were not kept
-    /// for a rollback. The returned `Lineage` lists the versions of the keys that produce the
-    /// returned files.
+    /// Returns the older set of files that was kept for a rollback, if any. These files preceded
+    /// the hook's last good files. The returned `Lineage` identifies the key values from which they
+    /// were rendered.
     pub(crate) fn into_earlier(self) -> Option<(Self, Contents)> {
         let EarlierFiles { values, contents } = self.earlier?;
         Some((

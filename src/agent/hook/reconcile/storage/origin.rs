@@ -123,13 +123,15 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         ..Hold::default()
     };
     let Some(origin) = origin else {
-        // Releases up to 0.2.0 did not record which keys the hook used, so there is no list of keys
-        // to wait for. Keep the hook paused (`hold`) until any watched key satisfies `suffices`.
+        // There is no list of keys to wait for, because releases up to 0.2.0 did not record which
+        // keys the hook used. Keep the hook paused (`hold`) until any watched key shows that the
+        // new cluster has the data (see `suffices` above).
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
 
-    // Check each watched key separately, because the data may be only partly restored. For example,
-    // the settings may be back while the passwords are still missing.
+    // Look for missing keys in each watched subtree separately, because the cluster's data may be
+    // only partly restored. For example, the settings may be back while the passwords are still
+    // missing.
     let mut missing = Vec::new();
     for part in tree.parts() {
         let keys = origin

@@ -146,16 +146,18 @@ impl RenderRecord {
             atomic_file::remove_if_exists(&plan.good_path()).map_err(StateError::Write)?;
         }
 
-        // A state file without `format` was written while the hook had no `verify`. Record that as
-        // `NO_VERIFY`, so that a newly added `verify` is detected as an edit.
+        // The state file has `format` only if the hook sets `verify`, rollback or `rollout`. So if
+        // `format` is missing, the hook used to run without `verify`. Record that as `NO_VERIFY`,
+        // so that a newly added `verify` is detected as an edit.
         if self.format.is_none() && plan.is_guarded() {
             self.verified = Some(NO_VERIFY.to_owned());
         }
         self.format = plan.is_guarded().then_some(FORMAT);
 
-        // Discard the saved progress of an unfinished change if the hook's new settings cannot use
-        // it: either rollback was turned off, or none of `verify`, rollback and `rollout` is left.
-        // A pending command still runs, because `is_command_pending` records it separately.
+        // Discard the progress of an unfinished change if rollback was turned off, or if the hook
+        // no longer uses any of `verify`, rollback and `rollout`. The saved progress does not apply
+        // to the new settings. A pending command still runs, because `is_command_pending` records
+        // it separately.
         if !plan.is_guarded() || had_good && !plan.rolls_back {
             self.progress = None;
         }
@@ -225,9 +227,9 @@ pub(crate) fn request_retry(directory: &Path, name: &str) -> Result<(), RetryErr
     if !record.has_rolled_back() {
         return Err(RetryError::NotRolledBack(name.to_owned()));
     }
-    // Refuse a local retry if the hook uses `rollout`, as a non-empty `view.state` shows. The
-    // hook's failure has halted the rollout for all hosts, so the retry must go through the
-    // cluster.
+    // A non-empty `view.state` means that the hook uses `rollout`. Refuse a local retry in that
+    // case: the hook's failure has halted the rollout for all hosts, so the retry must go through
+    // the cluster.
     if matches!(&record.progress, Some(Progress::Undone { view, .. }) if !view.state.is_empty()) {
         return Err(RetryError::Halted(name.to_owned()));
     }
@@ -239,7 +241,7 @@ pub(crate) fn request_retry(directory: &Path, name: &str) -> Result<(), RetryErr
         .map_err(|error| RetryError::File(path, error))
 }
 
-/// The state file, locked by this process.
+/// A hook's state file, which records what the hook last applied. This value holds the file's lock.
 pub(crate) struct RecordFile {
     path: PathBuf,
     _lock: Lock,
@@ -271,9 +273,10 @@ impl RecordFile {
         }
         let mut record: RenderRecord = serde_json::from_value(json).unwrap_or_default();
 
-        // If the hook now watches a different key, its record is normally reset below. Avoid the
-        // reset if the hook's definition is stored in the cluster and the keyspace is unchanged.
-        // `record.hook` then holds the previous definition, which a rollback needs.
+        // The code below resets the record if the hook now watches a different key. Prevent that
+        // reset if the hook's definition is stored in the cluster, and the new key is in the same
+        // keyspace. A reset would lose `record.hook`, the previous definition, which a rollback
+        // needs.
         if record.hook.is_some() && record.key.starts_with("v3:") == key.starts_with("v3:") {
             record.key = key.to_owned();
         }

@@ -35,8 +35,8 @@ pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Note {
     format: u32,
-    /// The directory that contains the hook file. It is read again later, to check whether the hook
-    /// still takes part in the rollout.
+    /// The directory that contains the hook file. `is_obsolete` rereads that file to check whether
+    /// the hook still takes part in the rollout.
     directory: PathBuf,
     group: Group,
 }
@@ -97,11 +97,12 @@ impl Note {
         hook.is_ok_and(|hook| !self.is_rollout_of(&hook))
     }
 
-    /// Returns whether a hook that is defined in a key no longer belongs to this rollout, because
-    /// its definition was removed or edited.
+    /// Returns whether a hook that is defined in a key has left this rollout, because its
+    /// definition was removed or edited.
     ///
-    /// An edit of a state hook is itself applied in the hook's old rollout. The hook therefore
-    /// stays in that rollout until the new definition has succeeded.
+    /// An edit can move a state hook to another rollout, but the hosts apply that edit by taking
+    /// turns in the old rollout. The hook therefore stays in the old rollout until the new
+    /// definition has succeeded.
     fn is_obsolete_for_key_hook(&self, state: &Path) -> bool {
         let name = &self.group.hook;
         let Ok(hooks) = read_key_hooks(&self.directory, state) else {

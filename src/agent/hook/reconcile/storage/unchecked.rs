@@ -88,7 +88,8 @@ impl UncheckedFiles {
         self.passed == output::signature(&self.dests)
     }
 
-    /// Makes the new files permanent by removing the undo journal.
+    /// Makes the new files permanent. Removes the journal file, from which the hook would restore
+    /// the old files after a crash.
     pub(crate) fn commit(self) -> Result<(), WriteError> {
         remove_journal(&self.plan)
     }
@@ -101,9 +102,9 @@ impl UncheckedFiles {
 
 impl Drop for UncheckedFiles {
     fn drop(&mut self) {
-        // Restore the old files that the undo journal lists. After `commit` there is no journal, so
-        // nothing is restored. On failure, keep the journal and the saved old files, so that the
-        // hook's next attempt can retry and report the error.
+        // Restore the old files, unless `commit` has accepted the new ones by deleting the undo
+        // journal. If restoring fails, keep the journal and the saved old files, so that the hook's
+        // next attempt can retry and report the error.
         if restore_old_files(&self.plan).is_err() {
             return;
         }
@@ -131,8 +132,8 @@ impl Journal {
     }
 }
 
-/// Returns whether unchecked files may be in place. The hook installs new files provisionally to
-/// run its `check` command. They count as unchecked until they are accepted or reverted.
+/// Returns whether the hook may have installed new files provisionally, in order to run its `check`
+/// command, and has yet to accept or revert them.
 pub(crate) fn has_unchecked_files(plan: &StatePlan) -> bool {
     to_journal_path(plan).exists()
 }

@@ -47,9 +47,9 @@ pub(crate) fn find_bare_conditions(name: &str, text: &str) -> Vec<String> {
     warnings
 }
 
-/// Returns the operands of a condition that test a key's value without a conversion such as `|
-/// bool`. The value is a string, so even "false" is truthy. Looks inside `and`, `or`, `not` and
-/// parentheses.
+/// Finds the places where a condition tests a key's value that has not been converted by a filter
+/// such as `bool`. That is a likely mistake, because the value is a string, so even "false" is
+/// truthy. Looks inside `and`, `or`, `not` and parentheses.
 fn find_bare<'t>(mut tokens: &'t [&'t str], variables: &BTreeSet<&str>) -> Vec<String> {
     let mut found = Vec::new();
     while !tokens.is_empty() {

@@ -118,8 +118,9 @@ enum Block {
 }
 
 impl Blocks {
-    /// Updates the stack of open `if` and `for` blocks for one Jinja statement. `at` is the byte
-    /// offset of its `keyword`.
+    /// Processes one Jinja statement, whose `keyword` is at byte offset `at`. Updates the stack of
+    /// open `if` and `for` blocks. For a loop with an `else` branch, adds a workaround for a
+    /// MiniJinja bug to `insertions`.
     fn visit(&mut self, keyword: &str, at: usize, insertions: &mut Insertions) {
         match (keyword, self.open.last_mut()) {
             ("if", _) => self.open.push(Block::If(self.elifs)),
@@ -228,7 +229,8 @@ fn instrument_tag(text: &str, mut at: usize, insertions: &mut Insertions) -> Opt
     let mut outer = Vec::<Level>::new();
     let mut before = "";
     let mut follows_operand = false;
-    // Keep a running total of the tokens in `outer`, because they count towards `CHAIN_MAX` too.
+    // Count the tokens at the enclosing bracket levels (`outer`), because they too count towards
+    // `CHAIN_MAX`, the limit on tokens per expression.
     let mut enclosing = 0;
 
     loop {

@@ -223,10 +223,10 @@ pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     };
     TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
 
-    // Return `text` instead of `value`, because origins are looked up by address. The two addresses
-    // can differ, since MiniJinja stores short strings inline.
+    // Return `text`, because the origin was just recorded under its memory address. `value` may
+    // have a different address, since MiniJinja stores short strings inline.
     //
-    // Keep `value` if it is marked `safe`, because `text` lacks that mark.
+    // Return `value` only if it is marked `safe`, because `text` lacks that mark.
     if value.is_safe() {
         value
     } else {
@@ -296,8 +296,8 @@ pub(crate) fn describe() -> Option<String> {
 /// 1. The first key whose value contains `text`, literally or JSON-encoded.
 /// 2. The first key whose value contains a control character and is a substring of `text`.
 fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
-    /// The maximum number of key values to search for in `text`, which bounds the work if `text` is
-    /// long.
+    /// The maximum number of values that step 2 searches for in `text`. It bounds the work if
+    /// `text` is long.
     const PARTS_MAX: usize = 100;
 
     if text.is_empty() {
@@ -360,7 +360,8 @@ pub(crate) fn check_watched(tree: &Tree, key: &str) -> Result<String, Error> {
     })
 }
 
-/// Replaces the MiniJinja error messages that include operand values, which may be secret.
+/// Returns a generic replacement for a MiniJinja error message that quotes operand values, because
+/// those may be secret. Returns any other message unchanged.
 pub(crate) fn remove_operands(message: &str) -> &str {
     let replacements = [
         (

@@ -52,9 +52,9 @@ fn find_succeeded<'a>(
 
     let mut passed = Vec::new();
     for (host, participant) in &rollout.participants {
-        // A version of the keys counts as successful once all hosts have applied it. Skip hosts
-        // with faults that the change did not cause, so that one broken host does not keep every
-        // version from succeeding.
+        // A version of the keys normally counts as successful once all hosts have applied it. Skip
+        // hosts whose faults are unrelated to the change, because one broken host would otherwise
+        // block every version.
         let was_down = matches!(
             participant.watch,
             Some(Watch::Down {
@@ -68,9 +68,9 @@ fn find_succeeded<'a>(
                 participant.applied_index < Some(good.index) && !participant.has_passed_with(good)
             });
 
-        // Skip a hook that cannot run, so that a version of the keys can count as successful
-        // without that hook. Do not skip the hook while a key change is in progress, because it may
-        // just be restarting, and may still try that change.
+        // Skip a hook that is unable to run, so that a version of the keys can count as successful
+        // without it. Skip it only between key changes. During a change, the hook may just be
+        // restarting, and may still try that change.
         let is_unable = !has_open_change && hook.find_inability(participant, 0).is_some();
         let fault = find_service_fault(fleet.state, host, participant);
 

@@ -93,7 +93,8 @@ impl<'a> KnownHook<'a> {
         self.add_hook_key(scope)
     }
 
-    /// Returns `scope` extended by the key that stores the hook's definition, if there is such a key.
+    /// Adds the key that stores the hook's definition to `scope`. A hook defined in a local file
+    /// has no such key.
     pub(super) fn add_hook_key(&self, mut scope: KeyScope) -> KeyScope {
         if let Some(key) = self.hook_key()
             && !scope.keys.contains(key)
@@ -127,8 +128,8 @@ impl<'a> KnownHook<'a> {
 
     /// Returns why the host refused to load the hook definition stored in `group.key`.
     ///
-    /// Applies only if `self` stands for the `hooks-from` loader, which reads hook definitions from
-    /// keys. Returns `None` for an ordinary hook.
+    /// A host's loader of hook definitions (`hooks-from`) is tracked as if it were a hook, and only
+    /// that loader has rejections. Returns `None` if `self` is an ordinary hook.
     pub(super) fn find_rejection(&self) -> Option<&'a RejectedHook> {
         let mut rejected = self.loading_source()?.rejected.iter();
         rejected.find(|hook| hook.key == self.group.key)
@@ -138,9 +139,9 @@ impl<'a> KnownHook<'a> {
         self.fleet.reports.hosts.get(self.host)
     }
 
-    /// Returns the status of the host's `hooks-from` loader, which reads hook definitions from
-    /// keys. The loader's progress is tracked as if it were a hook named `SOURCE_NAME`. Returns
-    /// `None` if `self` is an ordinary hook.
+    /// Returns the status of the host's `hooks-from` loader if `self` stands for that loader, and
+    /// `None` for an ordinary hook. The loader reads hook definitions from keys, and is tracked as
+    /// if it were a hook named `SOURCE_NAME`.
     fn loading_source(&self) -> Option<&'a HookSource> {
         if self.group.hook != SOURCE_NAME || self.reported.is_some() {
             return None;
@@ -283,8 +284,9 @@ impl<'a> KnownHook<'a> {
         let has_applied = participant.applied_index > Some(since);
         let fault = find_service_fault(state, self.host, participant);
 
-        // Check whether the change has already succeeded on all hosts. If so, report it as applied
-        // even if this hook is failing now, because a later change must have caused that failure.
+        // Set `is_proven` if the change has already succeeded on all hosts. The change then counts
+        // as applied even if this hook is failing now, because a later change must have caused that
+        // failure.
         let is_set_aside = participant.set_aside().is_some();
         let is_down = fault.as_ref().is_some_and(|fault| fault.is_final);
         let was_rolled_back =
@@ -329,8 +331,8 @@ impl<'a> KnownHook<'a> {
     /// Returns the key of a service instance that failed after the host applied a change. `since`
     /// is the store index just before that change.
     ///
-    /// This catches failures that the rollout itself misses. A finished rollout no longer monitors
-    /// its services, although other hooks may still be applying the same change.
+    /// A rollout stops monitoring its services when it finishes, but other hooks may still be
+    /// applying the same change. This function catches the failures that occur in that period.
     pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
         let (_, participant) = self.registered?;
 
@@ -404,8 +406,9 @@ impl<'a> KnownHook<'a> {
         }
 
         // While this change is halted, a new host applies the last good values instead
-        // (`has_fallen_back`). Report that host as `Halted` too, because it may retry those values
-        // forever, which would keep the change pending.
+        // (`has_fallen_back`). Report that host as `Halted`. Reporting it as `Changing` or
+        // `Waiting` could keep the change pending forever, because the host may retry those values
+        // without limit.
         let is_change_halted = rollout
             .active_halt()
             .is_some_and(|halt| halt.view.index > since && !halt.is_of_file);
@@ -446,8 +449,11 @@ impl<'a> KnownHook<'a> {
         }
     }
 
-    /// Returns whether the hook shows no sign of life: its host has no report and is not rebooting, and the hook
-    /// neither holds nor requests a turn.
+    /// Returns whether the hook shows no sign of life. Each of these counts as a sign of life:
+    ///
+    /// - There is a status report from the hook's host.
+    /// - The host is rebooting.
+    /// - The hook holds or requests a turn.
     pub(super) fn is_unheard(&self) -> bool {
         let is_active = self.registered.is_some_and(|(_, participant)| {
             participant.has_turn() || participant.wanted().is_some()

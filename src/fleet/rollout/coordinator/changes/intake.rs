@@ -1,5 +1,5 @@
-//! Reads new key changes from the change history, and creates the `ChangeRecord`s that track
-//! whether the hosts apply them successfully.
+//! Reads new key changes from the change history, and creates `ChangeRecord`s for them. Each record
+//! tracks whether the hosts apply one change successfully.
 
 use std::collections::BTreeMap;
 
@@ -82,9 +82,8 @@ pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
     drop_old_records(state);
 }
 
-/// Recomputes which hooks must apply the changes in progress that have `lacks_reports` set. Those
-/// changes were recorded before all hosts had reported their hooks, so some hooks may have been
-/// missed.
+/// Recomputes which hooks must apply each unfinished change, if the change was recorded before all
+/// hosts had reported their hooks (`lacks_reports`). Its original list of hooks may be incomplete.
 fn complete_coverage(state: &mut FleetState, fleet: FleetHooks<'_>, observed: &Observations<'_>) {
     let incomplete = fleet
         .state

@@ -26,10 +26,10 @@ use super::timers::Timers;
 use crate::fleet::rollout::state::FleetState;
 use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome, Phase};
 
-/// Records the outcome of each change that has finished.
+/// Records the outcome of each key change that has finished rolling out.
 ///
 /// Returns the ID of a failed change to undo, if any. The caller must commit the undo and `state`
-/// in the same log entry.
+/// in the same Raft log entry.
 pub(super) fn observe(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -82,8 +82,8 @@ pub(super) fn observe(
     // A change may have just finished, so update each rollout's baseline: the last version of the
     // keys that succeeded on all hosts.
     //
-    // Do this now, before the next change starts. While a change is in progress, a single hook that
-    // cannot run keeps the baseline from advancing. Between changes, such a hook is ignored.
+    // Do this before the next change starts. Between changes, `baseline::advance` skips hooks that
+    // are unable to run. During a change, one such hook would hold the baseline back.
     if evidence.has_fresh_reports && state.changes != before.changes {
         baseline::advance(state, observed.hook_reports);
     }
@@ -92,8 +92,8 @@ pub(super) fn observe(
     undo
 }
 
-/// Records the end of each host's rollback in the stored results of finished changes. This is
-/// needed because a change's outcome can be decided while hosts are still rolling back.
+/// Updates the hook results of finished changes that still show a host as `RollingBack`. This is
+/// needed because a change's outcome can be recorded before the rollback ends.
 fn note_rollbacks(state: &mut FleetState, before: &FleetState) {
     for (id, change) in &before.changes {
         for (position, result) in change.exceptions.iter().enumerate() {

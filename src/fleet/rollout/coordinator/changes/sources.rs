@@ -67,8 +67,8 @@ impl<'a> FleetHooks<'a> {
         }
     }
 
-    /// Adds state hooks to `record` if the recorded change edits their definitions, so that the
-    /// change's outcome waits for them. A hook is added only once its host has loaded it from the
+    /// Makes the outcome of the change in `record` wait for the state hooks whose definitions that
+    /// change edits. Adds each such hook to `record` once its host has loaded the hook from the
     /// edited key.
     pub(super) fn cover_loaded_hooks(self, record: &mut ChangeRecord) {
         let mut loaded = Vec::new();

@@ -10,8 +10,8 @@ use crate::fleet::rollout::{ChangeOutcome, Group, KeyScope, Suspect};
 /// The maximum number of changes examined per failure. With this many candidates, no single change can be blamed anyway.
 const CHANGES_MAX: usize = 64;
 
-/// A hook failure whose cause is to be found. It comes from a halted rollout, a failing hook that
-/// uses no rollout, or a rejected hook definition.
+/// A hook failure to be traced back to the change that caused it. The failure is one of these: a
+/// halted rollout, a failing hook without the `rollout` setting, or a rejected hook definition.
 pub(super) struct Incident<'a> {
     pub(super) hook: KnownHook<'a>,
     /// The store index of the keys that the hook failed to apply.
@@ -34,9 +34,9 @@ pub(super) struct Inquiry {
     pub(super) suspects: Vec<Suspect>,
     /// The changes that have been undone, as (change, undo) pairs.
     undone: Vec<(KeyChange, KeyChange)>,
-    /// The store index just before the key that defines the hook was created. Failures up to this
-    /// index are ignored, because they predate the current hook. `None` if none of the examined
-    /// changes created that key.
+    /// The store index just before the hook was added, if one of the examined changes created the
+    /// key that defines the hook. Failures up to this index are ignored, because they predate the
+    /// hook.
     added_after: Option<u64>,
 }
 
@@ -83,10 +83,10 @@ impl<'a> Incident<'a> {
             rollout.succeeded_index()
         };
 
-        // Find the store index at which the hook failed, which is normally the index recorded in
-        // the halt. A hook that is defined in a key may since have been removed, been added again,
-        // and failed again. The halt keeps its old index in that case, so use the index of the
-        // host's latest failure.
+        // Find the store index at which the hook failed. Normally, the halt records it. But a hook
+        // that is defined in a key can be deleted and recreated, and then fail again with the same
+        // values. The halt keeps its old index in that case, so use the index of the host's latest
+        // failure.
         let mut index = halt.view.index;
         if let Some((_, participant)) = hook.registered
             && hook.hook_key().is_some()
@@ -129,8 +129,8 @@ impl<'a> Incident<'a> {
         })
     }
 
-    /// Describes a host's refusal to load a hook definition as an `Incident`: a failure whose cause
-    /// is to be found. `since` is the store index just before the definition changed.
+    /// Returns an `Incident` if the host has refused to load the hook's definition. `since` is the
+    /// store index just before the definition changed.
     ///
     /// Returns `None` if the definition was accepted, or is merely overridden by a local hook.
     pub(super) fn of_load(hook: KnownHook<'a>, since: u64) -> Option<Self> {
@@ -224,9 +224,9 @@ impl<'a> Incident<'a> {
 
         let mut changes = Vec::new();
         for change in watched.take(CHANGES_MAX) {
-            // Stop at the newest change that succeeded. Stopping at `baseline`, the rollout's last
-            // recorded success, is not enough: `baseline` lags behind if only some hosts watch the
-            // changed keys.
+            // Stop at the newest change that succeeded and that this hook has applied. That change
+            // can be newer than `baseline`, the rollout's last recorded success, because `baseline`
+            // lags behind if only some hosts watch the changed keys.
             let has_succeeded = state
                 .changes
                 .get(&change.id)
@@ -258,10 +258,11 @@ impl<'a> Incident<'a> {
             return false;
         };
 
-        // Treat an edited hook like a newly created one if it has no recorded success (`baseline`
-        // is 0). An edited hook can lack that record for two reasons:
+        // Treat an edited hook as newly created if it has no recorded success (`baseline` is 0).
+        // That happens in two cases:
         //
-        // - The edit replaced the first watched key, which moved the hook to another rollout.
+        // - The edit changed the hook's first watched key. That key identifies the rollout, so the
+        //   hook has joined another rollout.
         // - The definition before the edit was rejected.
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
@@ -269,8 +270,8 @@ impl<'a> Incident<'a> {
 }
 
 impl Inquiry {
-    /// Returns whether a hook's failure to apply the keys at store index `index` no longer matters.
-    /// That is so if those keys include a change that was later undone, or if the hook was later
+    /// Returns whether a hook's failure at store index `index` is obsolete. It is obsolete if the
+    /// keys at that index include a change that was later undone, or if the hook was later
     /// recreated.
     pub(super) fn is_outdated(&self, index: u64) -> bool {
         self.has_undone_change_at(index) || self.added_after >= Some(index)

@@ -47,8 +47,8 @@ pub(super) struct Verdict {
     pub(super) exceptions: Vec<HookResult>,
 }
 
-/// A hook's failure and its possible causes. The keys that the hook failed to apply include the
-/// change being judged.
+/// A hook's failure to apply keys that include the change being judged, and the possible causes of
+/// that failure.
 struct Finding<'a> {
     incident: Incident<'a>,
     suspects: Vec<Suspect>,
@@ -118,8 +118,9 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Returns whether all hooks have finished with the change, and any grace period for a retry or
-    /// restart has passed.
+    /// Returns whether the change's outcome can be decided. All hooks must have finished with the
+    /// change. If a hook was unsuccessful or was removed, a grace period must also have passed, in
+    /// which that hook can retry or restart.
     fn has_settled(&self, results: &[HookResult], timers: &mut Timers) -> bool {
         let has_stage = |stage| results.iter().any(|result| result.stage == stage);
         let may_miss_hook = self.change.lacks_reports

@@ -36,9 +36,9 @@ impl Answer {
     }
 }
 
-/// Decides whether the queued turn or reboot `id` may begin. If it overtakes earlier requests,
-/// records that in their queue entries, because a request may be overtaken only a limited number of
-/// times.
+/// Decides whether the queued turn or reboot `id` may begin. If `id` goes ahead of earlier
+/// requests, updates their `overtaken` counts, because a request may be overtaken only a limited
+/// number of times.
 ///
 /// `is_overdue` means that the requester has waited too long for a host ahead of it, and may skip
 /// that host.
@@ -63,15 +63,15 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
 
     for ((host, group), is_ready) in queue.list_overtaken(id) {
         update_ticket(state, host, group, |ticket| match absent {
-            // The requester `id` has timed out waiting for the requests ahead of it, and overtakes
-            // them. Drop this overtaken request from the queue, because `host` was free to begin
-            // and did not.
+            // The requester `id` has timed out waiting for the earlier requests, and overtakes
+            // them. Drop the earlier request of `host` from the queue, because `host` was free to
+            // begin and did not.
             Some(_) if is_ready => None,
-            // Keep this earlier request. It is blocked, so its host had no chance to begin.
+            // Keep this overtaken request, because it is blocked and its host had no chance to
+            // begin.
             //
-            // Reset `overtaken`, the number of later requests that have gone ahead of it. Once that
-            // number reaches `OVERTAKEN_MAX`, later requests must wait for this one, which a dead
-            // host may block forever.
+            // Reset its `overtaken` count. At `OVERTAKEN_MAX`, later requests would have to wait
+            // for this request, and that wait could last forever if a dead host is blocking it.
             Some(_) => Some(Ticket::new(ticket.number)),
             None => Some(Ticket {
                 overtaken: ticket.overtaken.saturating_add(1).min(OVERTAKEN_MAX),
@@ -118,8 +118,9 @@ fn skip_absent_host(
     }
 }
 
-/// Applies `update` to the queue ticket of a host's waiting hook, or of its reboot if `group` is
-/// `None`. If `update` returns `None`, removes the hook or reboot from the queue.
+/// Applies `update` to a host's position in the queue. `group` selects the host's waiting hook in
+/// that rollout, and `None` selects the host's reboot. If `update` returns `None`, removes the hook
+/// or reboot from the queue.
 fn update_ticket(
     state: &mut FleetState,
     host: &str,
@@ -218,12 +219,12 @@ impl<'a> Queue<'a> {
             .collect()
     }
 
-    /// Lists the competing requests that are ahead of request `id` in the queue. Granting `id` now
-    /// would overtake them, and the caller limits how often that may happen to a request.
+    /// Lists the competing requests that `id` would overtake if it were granted now. The caller
+    /// limits how often a request can be overtaken. The flag is true for a request that is ready to
+    /// begin, and false for a blocked request.
     ///
-    /// - A request that is ready to begin is paired with `true`.
-    /// - A blocked request is paired with `false`. It is listed only if it is the first of its
-    ///   rollout, and its blocker will clear by itself.
+    /// A blocked request is listed only if its blocker will clear by itself, and it is the first
+    /// competing request from its rollout.
     fn list_overtaken(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
         let Some(granted) = self
             .waiters

@@ -87,12 +87,14 @@ impl Queue<'_> {
         }
     }
 
-    /// Returns a second reason why the request `id` must wait, to report instead of `blocker`:
-    /// granting it would take down a service's last healthy instance. Looks for that reason only if
-    /// `blocker` is the turn of a host that keeps failing.
+    /// Returns a blocker to report instead of `blocker`, if both of these hold:
     ///
-    /// Waiting for another host's turn normally counts as temporary. But two failing hosts could
-    /// take turns forever, and the request would never be reported as stuck.
+    /// - The request `id` is waiting for the turn of a host that keeps failing.
+    /// - Granting the request would take down a service's last healthy instance.
+    ///
+    /// The returned blocker describes the second condition, so that the request can be reported as
+    /// stuck. The first condition normally counts as temporary, although two failing hosts could
+    /// take turns forever.
     fn find_hidden_blocker(&self, id: WaiterId<'_>, blocker: &Blocker) -> Option<Blocker> {
         let Blocker::Obstacle(Obstacle::Busy { host: holder, .. }) = blocker else {
             return None;

@@ -19,7 +19,8 @@ pub(super) enum Blocker {
         health: Health,
         cause: Option<OutCause>,
     },
-    /// It is not yet known whether `service` runs on several hosts at once, or has just failed over between them.
+    /// Several hosts announce `service`, but health checks have yet to show that their instances
+    /// work at the same time. One of the keys could be left over from a failover.
     UnknownRedundancy {
         service: String,
     },

@@ -28,9 +28,9 @@ pub(super) struct Disruption<'a> {
     pub(super) hook: Option<Hook<'a>>,
     /// Whether the affected services were already down before the disruption began.
     pub(super) was_down: bool,
-    /// Whether the request for this turn, drain or reboot is trusted. Only a trusted request may
-    /// delay unrelated rollouts. For example, if access control is on, a hook must be authenticated
-    /// as an enrolled host or as root.
+    /// Whether the request for this turn, drain or reboot is trusted, and so may delay unrelated
+    /// rollouts. For example, with access control on, a hook's request is trusted only if it is
+    /// authenticated as an enrolled host or as root.
     pub(super) is_trusted: bool,
 }
 
@@ -146,8 +146,8 @@ impl<'a> Waiter<'a> {
         (self.planned.host, self.planned.group())
     }
 
-    /// Returns whether the host may apply the change without a turn, because it has no running
-    /// service to disrupt.
+    /// Returns whether the host has no running service to disrupt. Such a host may apply the change
+    /// without a turn.
     pub(super) fn is_idle(&self) -> bool {
         let request = self
             .planned
@@ -232,9 +232,10 @@ pub(super) fn list_waiters(state: &FleetState) -> Vec<Waiter<'_>> {
     waiters
 }
 
-/// Returns whether `host` should take its turn before healthy hosts. It should if the services that
-/// the hook affects there are down, or if one has failed since the host applied this rollout's
-/// change.
+/// Returns whether `host` should take its turn before healthy hosts. It should in two cases:
+///
+/// - The services that the hook affects on `host` are down.
+/// - One of those services has failed since `host` applied this rollout's change.
 pub(super) fn needs_repair(state: &FleetState, host: &str, participant: &Participant) -> bool {
     let has_lost_service = matches!(
         participant.watch,

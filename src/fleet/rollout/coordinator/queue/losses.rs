@@ -53,11 +53,11 @@ impl<'a> Safety<'a> {
         (!is_undo).then_some(loss)
     }
 
-    /// Checks whether a host that is queued for a repair (`Rank::Down`) must wait. It must if the
-    /// change that it wants has already broken a service on another host.
+    /// Makes a host that has lost a service (`Rank::Down`) wait, if the change that it wants to
+    /// apply has already broken a service on another host.
     ///
-    /// Skips the check while one of the hook's announced services on the requesting host is down,
-    /// because the repair is then urgent.
+    /// This applies only while the requesting host's affected services are up again. While one of
+    /// them is down, the check is skipped, because the host urgently needs a repair.
     fn check_repair(&self, planned: &Disruption<'a>) -> Option<Blocker> {
         let Hook {
             rollout,

@@ -171,9 +171,10 @@ impl<'a> Queue<'a> {
     /// If `waiter` may begin and would take its host out of service now, adds it to `plan`, so that
     /// later requests count that host as out of service.
     fn schedule<'q>(&self, waiter: &'q Waiter<'a>, plan: &mut Plan<'a, 'q>) -> Option<Blocker> {
-        // `reserves_capacity` says whether later requests must count this host as out of service if
-        // `waiter` may begin. It is false only for a reboot while another host is rebooting,
-        // because `waiter` cannot get the reboot lock yet.
+        // Once `waiter` may begin, later requests normally count its host as out of service
+        // (`reserves_capacity`). Make an exception if `waiter` wants to reboot while another host
+        // is rebooting. `waiter` must then wait for the reboot lock, so its host stays in service
+        // for now.
         let is_reboot = |other: &Disruption<'_>| {
             other.is_trusted
                 && matches!(
@@ -235,9 +236,9 @@ impl<'a> Queue<'a> {
             return Some(blocked.planned.host);
         }
 
-        // A request that has been overtaken too often (`plan.starving`) normally goes before
-        // `waiter`. Skip that rule if the waiter's host is already out of service, because the
-        // request may be waiting for that host to come back.
+        // `plan.starving` holds the requests that have let too many later requests go first.
+        // `waiter` normally has to wait for them. Make an exception if the waiter's host is already
+        // out of service, because those requests may be waiting for that host to come back.
         let is_out = self.disruptions.iter().any(|own| {
             own.host == waiter.planned.host
                 && (own.is_return() || own.kind == DisruptionKind::Broken)

@@ -229,9 +229,9 @@ impl<'a> Safety<'a> {
             return hook.rollout.participants.contains_key(disruption.host);
         }
 
-        // `waiter` wants to reboot. Count `disruption` only if a hook causes it, and the disrupted
-        // host shares a rollout with the waiter's host. Ignore other reboots, because the reboot
-        // lock already limits their number.
+        // `waiter` wants to reboot. Count the disrupted host as out of service only if a hook
+        // causes the disruption, and the two hosts share a rollout. Ignore other reboots, because
+        // the reboot lock already limits their number.
         let has_both = |rollout: &Rollout| {
             [disruption.host, waiter.planned.host]
                 .into_iter()
@@ -245,9 +245,9 @@ impl<'a> Safety<'a> {
         disruption.hook.is_some() && self.state.rollouts.values().any(has_both)
     }
 
-    /// Returns whether the failed hook `broken` may have taken down a service that `waiter` would
-    /// also disrupt, without the cluster noticing. That can happen if the service has no announcer.
-    /// The caller then counts the failed host towards the `at-once` limit.
+    /// Returns whether the failed hook `broken` may have caused an undetected outage of a service
+    /// that `waiter` would also disrupt. An outage goes undetected if the service has no announcer.
+    /// If this returns true, the failed host can count towards the `at-once` limit of `waiter`.
     fn may_hide_outage(&self, broken: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
         if broken.is_in_rollout_of(&waiter.planned) {
             return broken
@@ -345,12 +345,12 @@ impl<'a> Safety<'a> {
             return None;
         }
 
-        // Also check the instances that this turn has already withdrawn, because they may still get
-        // traffic. A load balancer's hook can fail if a withdrawal leaves it no backends, and the
-        // old backends then stay in use.
+        // Also check the instances that this turn has already withdrawn. They still get traffic if
+        // the load balancer's hook failed to apply the withdrawal, for example because no backend
+        // was left.
         //
-        // Skip a withdrawn instance if its service has no other healthy instance now. The load
-        // balancer's hook then cannot recover until this turn ends, so waiting for it would
+        // Do so only if the service now has another healthy instance. Without one, the load
+        // balancer's hook keeps failing until this turn ends, so waiting for that hook would
         // deadlock.
         let is_in_turn = planned
             .hook
@@ -439,9 +439,9 @@ impl<'a> Safety<'a> {
                     .any(|other| self.takes_out(other, &peer, planned))
         };
 
-        // Check whether the instance with the key `other` can take over the traffic. Every known
-        // peer that announces `other` must pass `is_usable`. The key need not belong to any known
-        // host, because programs other than oxetcd may announce instances too.
+        // Check whether the instance with the key `other` can take over the traffic. If known hosts
+        // announce that key, their instances must all pass `is_usable`. A key with an unknown owner
+        // qualifies too, because programs other than oxetcd may announce instances.
         let is_substitute = |other: &&String| {
             let goes_down_too = self
                 .state
@@ -511,8 +511,8 @@ impl<'a> Safety<'a> {
         }
 
         // Count `peer` as available if the hook of `disruption` is still waiting for a turn, and
-        // must let `planned.host` go first. The two hosts would otherwise wait for each other
-        // forever.
+        // must let `planned.host` go first. If `peer` counted as unavailable, the two hosts would
+        // wait for each other forever.
         //
         // `planned.host` always goes first if it has yet to roll back a failed change
         // (`is_broken`), because it may retry the rollback at any time.
@@ -528,12 +528,12 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Count `peer` as unavailable if `disruption` affects it. By default, a hook without a
-        // `services` setting affects every service on its host.
+        // Count `peer` as unavailable if `disruption` affects it. That includes a failed hook
+        // (`Broken`), which may retry its rollback at any time.
         //
-        // A failed hook (`Broken`) counts as a disruption because it may retry its rollback at any
-        // time. Apply the default to a failed hook only if the hook is in the same rollout as
-        // `planned`, or has already taken `peer` down.
+        // A hook without a `services` setting normally affects every service on its host. But if
+        // such a hook has failed, it counts only if it is in the same rollout as `planned`, or has
+        // already taken `peer` down.
         let has_disrupted_peer = disruption
             .hook
             .is_some_and(|hook| hook.participant.disrupted.contains(peer.key));
@@ -577,11 +577,11 @@ impl<'a> Safety<'a> {
     }
 }
 
-/// Returns whether the service instance `member` is a peer of the instances that `planned` takes
-/// down. If so, its health matters in deciding whether `planned` may begin.
+/// Returns whether to consider the health of the service instance `member` when deciding if the
+/// `planned` turn, drain or reboot may begin.
 ///
-/// A peer must run on a different host. If it is known only from an unauthenticated source, its
-/// host must also be in the rollout of `planned`.
+/// Only instances on other hosts count. An instance that is known only from an unauthenticated
+/// source counts only if its host is in the same rollout as `planned`.
 fn is_peer(member: &Member<'_>, planned: &Disruption<'_>) -> bool {
     let is_in_rollout = || {
         planned
@@ -591,8 +591,11 @@ fn is_peer(member: &Member<'_>, planned: &Disruption<'_>) -> bool {
     member.host != planned.host && (!member.instance.is_unproven || is_in_rollout())
 }
 
-/// Returns a blocker if all turns of the waiter's rollout are taken, or if the first host to try
-/// the change (the canary) has not finished.
+/// Returns a blocker if `waiter` must wait for another host's turn in the same rollout. There are
+/// two cases:
+///
+/// - As many hosts hold a turn as `at-once` allows.
+/// - The first host to try the change (the canary) is still in its turn.
 fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blocker> {
     let planned = &waiter.planned;
     let Hook {

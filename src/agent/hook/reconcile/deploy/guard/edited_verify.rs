@@ -97,9 +97,9 @@ impl Guard {
         self.machine.repeat(Instant::now());
     }
 
-    /// Runs a newly edited `verify` command before a change is applied, while the last good files
-    /// are still in place. If it fails, a later rollback skips `verify`, which would reject the
-    /// restored files too.
+    /// Tests an edited `verify` command against the last good files, before a change replaces them.
+    /// If the test fails, a later rollback to those files skips `verify`, because it would fail
+    /// again.
     pub(super) async fn probe_edited_verify(&mut self) {
         let is_untried = self.edited_verify.is_some() && self.find_verify_failure().is_none();
         if !is_untried || !self.attempt.plan.rolls_back || self.attempt.record.is_command_pending {

@@ -61,10 +61,9 @@ impl Guard {
         // polled member fails. A direct poll could hang.
         let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
 
-        // Keep sending periodic reports if missing permissions (`gap`) may hide key changes from
-        // the hook. That is so if it may not watch its keys, or may not read the keys below them.
-        // On each report, a member checks whether the hook's copy of the keys may be incomplete or
-        // stale.
+        // Keep sending periodic reports if the hook lacks permission to watch its keys, or to read
+        // the keys below them (`gap`). The hook could then miss key changes, and each report makes
+        // a member check whether the hook's copy of the keys may be incomplete or stale.
         let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
         let reads_all = matches!(gap, None | Some(Gap::Key));
 

@@ -36,16 +36,17 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::rollout::{Action, Machine, Outcome, Progress, Status, Target};
 use crate::fleet::rollout::{RolloutStep, View};
 
-/// The interval at which a hook that needs a turn rechecks `is_stale`. Files that were rendered
-/// before a cluster outage may be out of date, so the hook does not request a turn to apply them.
+/// The interval at which a hook that needs a turn rechecks whether its rendered files are stale
+/// (`is_stale`). Files count as stale if they were rendered before a cluster outage. The hook
+/// requests its turn only once they are up to date.
 const STALE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between two attempts to save the last good files.
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
 
-/// The interval between `is_stranded` checks, after a hook that is defined in a key was restarted
-/// in the middle of a change. If the definition has become unusable, the hook cannot finish the
-/// change, and abandons it.
+/// The interval between `is_stranded` checks. They run if a hook that is defined in a key was
+/// restarted in the middle of a change. If the definition has since become unusable, the hook
+/// cannot finish the change, and abandons it.
 const STRANDED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that installs a hook's rendered files, runs its commands, and rolls back after a failure.
@@ -54,9 +55,8 @@ pub(crate) struct Guard {
     attempt: Attempt,
     notify: Rc<Notify>,
     claims: Rc<OnceCell<Vec<File>>>,
-    /// The metadata of the files at the end of the hook's last change, so that the hook's own
-    /// writes are not mistaken for another program's edits. `None` while the hook is applying a
-    /// change.
+    /// The metadata of the output files as the hook's last change left them. It is used to tell the
+    /// hook's own writes from another program's edits. `None` while the hook is applying a change.
     pub(crate) own_writes: watch::Sender<Option<Signature>>,
     /// The hook's membership in its rollout; `None` without `rollout`.
     registration: Option<Registration>,
@@ -243,8 +243,8 @@ impl Guard {
     }
 
     /// Returns whether this hook is defined in a key, was restarted in the middle of a change, and
-    /// has not rendered its files yet. The hook needs those files to finish the change, and cannot
-    /// render them if its definition has become unusable (see `is_stranded`).
+    /// has not rendered its files yet. If so, `is_stranded` tells whether finishing the change has
+    /// become impossible.
     fn has_interrupted_version(&self) -> bool {
         self.attempt.plan.hook.source.is_some()
             && self.prepared.is_none()
@@ -284,10 +284,11 @@ impl Guard {
 
     /// Stores `latest` as the rendered files to apply next, with two exceptions:
     ///
-    /// - A new host keeps the files of a halted change in `turn.deferred`, instead of applying
-    ///   them. If `latest` has the same key values and contents, it is stored there too.
-    /// - `latest.hold` is set if the cluster was replaced by one that lacks the hook's keys.
-    ///   `latest` is then discarded, and the hook pauses.
+    /// - A new host may have postponed its files because the rollout is halted (`turn.deferred`).
+    ///   If `latest` has the same key values and contents, it replaces those files and stays
+    ///   postponed.
+    /// - If the cluster was replaced by one that lacks the hook's keys (`latest.hold`), `latest` is
+    ///   discarded, and the hook pauses.
     fn accept(&mut self, latest: Prepared) {
         if self.turn.sources.is_outdated != latest.sources.is_outdated {
             self.machine.repeat(Instant::now());

@@ -58,8 +58,8 @@ impl Guard {
     }
 
     /// Updates the hook's status with the `outcome` of applying the keys at `index`. Call this as
-    /// soon as the attempt ends, because the hook may go straight on to newer keys, and this
-    /// outcome would go unreported.
+    /// soon as the attempt ends, so that the outcome is reported even if the hook goes straight on
+    /// to newer keys.
     pub(super) fn end_attempt(&self, index: u64, outcome: &Outcome) {
         self.update_progress(|progress| match outcome {
             Outcome::Passed => {
@@ -89,8 +89,8 @@ impl Guard {
         }
     }
 
-    /// Records a digest of the hook's current command and checks after they have succeeded, so that
-    /// a later edit can be detected.
+    /// Records a digest of the hook's `command` and `check` settings, so that a later edit can be
+    /// detected. Called after those commands have succeeded.
     pub(super) async fn note_passed_commands(&mut self) {
         let present = self.digest_commands();
         let before = self.attempt.record.commands.replace(present.clone());
@@ -102,7 +102,8 @@ impl Guard {
         }
     }
 
-    /// Returns a digest of the hook's command, checks, environment and user.
+    /// Returns a digest of the hook's command, checks, environment and user. It is used to detect
+    /// that they were edited since they last succeeded.
     fn digest_commands(&self) -> String {
         let plan = &self.attempt.plan;
         let file_checks = plan.files.iter().filter_map(|file| file.check.as_ref());

@@ -1,4 +1,6 @@
-//! Restores the last good files without waiting for a rollout turn.
+//! Restores the last good files if an output file is missing or was edited by another program,
+//! while the hook is blocked from applying its current keys. Restoring the files needs no rollout
+//! turn.
 
 use super::Guard;
 use crate::agent::hook::reconcile::deploy::apply::ApplyError;
@@ -72,7 +74,8 @@ impl Guard {
         Ok(())
     }
 
-    /// Restores the last good files if they are edited or deleted while the hook is rolled back or its rollout is halted.
+    /// Restores the last good files if another program has edited or deleted them. Acts only after
+    /// a rollback, or while the hook's rollout is halted.
     async fn keep_good_files(&mut self) {
         let has_failed = matches!(
             self.machine.status(),

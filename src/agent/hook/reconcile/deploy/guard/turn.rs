@@ -62,7 +62,8 @@ pub(super) struct TurnContext {
     pub(super) sources: SourceCheck,
     pub(super) liveness: ServiceLiveness,
     liveness_probed_at: Option<Instant>,
-    /// The services that the hook listed when it last reported `Applied` to the cluster.
+    /// This host's services, as they were sent to the cluster in the hook's last `Applied` report.
+    /// An idle hook uses this list to notice that the services have changed.
     pub(super) reported_services: Option<Vec<String>>,
     /// The step that failed during the last change, such as `verify`, and that step's output.
     pub(super) failure: Option<StepFailure>,
@@ -76,9 +77,9 @@ pub(super) struct TurnContext {
     /// is halted. Set only on a newly joined host, which applies the last good version of the keys
     /// in the meantime.
     pub(super) deferred: Option<Prepared>,
-    /// Whether the rollout's last good version of the keys is unusable: it could not be read, or
-    /// contains a different definition of this hook. During a halt, a new host normally applies
-    /// that version. This flag lets the host explain why it is waiting instead.
+    /// Whether this host cannot fall back to the last good version of the keys, as a new host
+    /// normally does during a halt. Either reading that version failed, or it contains a different
+    /// definition of this hook. The host uses this flag to explain why it is waiting.
     pub(super) lacks_last_good: bool,
 }
 
@@ -251,9 +252,9 @@ impl Guard {
             .any(|service| service.is_affected(names, &report.items.services))
     }
 
-    /// Returns whether the hook must check if its service is running before it requests a turn.
-    /// Only a hook that has never succeeded needs this check, which helps decide whether its first
-    /// run must wait for a turn.
+    /// Returns whether `probe_liveness` is due, which checks whether the service is already
+    /// running. Only a hook that has never succeeded needs that check: its first run must wait for
+    /// a turn if it could disrupt a running service.
     pub(super) fn needs_liveness_probe(&self) -> bool {
         self.attempt.record.has_never_passed()
             && !self.attempt.record.is_command_pending
@@ -264,8 +265,9 @@ impl Guard {
                 .is_none_or(|at| at.elapsed() > LIVENESS_PROBE_INTERVAL)
     }
 
-    /// Checks whether the hook's service is already running. A hook's first run normally needs no
-    /// rollout turn, but it does need one if it could disrupt a running service.
+    /// Checks whether the hook's service is already running, and records the result in
+    /// `turn.liveness`. A hook's first run normally skips the rollout queue, but must wait for a
+    /// turn if it could disrupt a running service.
     ///
     /// Skips the check below cluster version 5 (`has_shared_queue` is false), where a first run
     /// never needs a turn.
@@ -434,8 +436,8 @@ impl Guard {
         self.turn.lacks_last_good = false;
         if let Some(present) = self.turn.deferred.take() {
             self.prepared = Some(present);
-            // This host has already fallen back to the last good keys, and the halt blocks those
-            // too. Pause before trying the current keys again.
+            // An earlier call has already switched to the last good key values, and the halt blocks
+            // those too. Switch back to the current values, and pause before trying them again.
             tokio::time::sleep(WATCH_PAUSE).await;
             return self.observe().await;
         }

@@ -234,7 +234,8 @@ impl Tree {
         self.is_oxetcd = client.is_at_oxetcd();
     }
 
-    /// Returns the keys that have values. If there are none, returns the directories below the root.
+    /// Returns the keys that have values. If no key has a value, returns the directories instead,
+    /// except for `self.root`.
     pub(crate) fn list_keys(&self) -> Vec<&str> {
         let has_values = self.nodes.values().any(|node| node.has_value());
         let nodes = self.nodes.values();

@@ -30,7 +30,8 @@ pub(crate) struct Pages<'t> {
     pages: Vec<Vec<&'t TreeNode>>,
 }
 
-/// A lookup table that tells the template rendering process which page of the tree contains a key.
+/// A lookup table from a key to the page that contains it. The process that renders templates
+/// fetches keys one page at a time, and uses this table to choose the page.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct PageIndex {
     roots: Vec<String>,

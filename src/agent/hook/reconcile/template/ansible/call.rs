@@ -95,8 +95,8 @@ impl<'a> Call<'a, '_, '_> {
         Ok(convert(&self.to_text()?).into())
     }
 
-    /// Exempts `text` from the line injection check, which fails a template that prints a string
-    /// with a line break.
+    /// Allows a template to print `text` even if it contains line breaks. Printing a line break in
+    /// a value is normally an error, so that values cannot inject lines into the rendered file.
     pub(super) fn allow_line_breaks(&self, text: String) -> Value {
         if is_markup_mode(self.state) {
             return text.into();

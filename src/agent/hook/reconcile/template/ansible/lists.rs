@@ -76,10 +76,11 @@ fn combine_sets(call: &Call, operation: fn(&Set, &Set) -> Set) -> Result<Value, 
     Ok(operation(&left, &right).into_iter().collect())
 }
 
-/// Returns the first collection in `seen` that equals `item`, so that equal collections get equal
-/// hashes in set operations. If there is none, returns `item`.
+/// Returns the collection in `seen` that equals `item`. If there is none, adds `item` to `seen` and
+/// returns it. Scalars are returned unchanged.
 ///
-/// This is needed because MiniJinja's hash of a mapping depends on the order of its keys.
+/// Set operations need equal values to have equal hashes, but MiniJinja's hash of a mapping depends
+/// on its key order. Using one representative for all equal collections solves that.
 fn intern(item: Value, seen: &mut Vec<Value>) -> Value {
     if !python::is_collection(&item) {
         return item;

@@ -153,10 +153,10 @@ fn invoke(
             Ok(()) if operand.is_undefined() => *operand = Value::from(""),
             Ok(()) => {}
             Err(_) if accepts_undefined => {}
-            // The operand is undefined. In strict mode, return it instead of failing, so that `port
-            // | int | default(80)` works. Without a `default`, an `if` that tests the result still
-            // fails. Other modes must fail here, because their `if` would silently treat the result
-            // as false.
+            // The operand is undefined. In strict mode, pass it on instead of failing, so that
+            // `port | int | default(80)` works. This is safe, because a strict `if` fails on an
+            // undefined value. In other modes, fail here, because an `if` would silently treat the
+            // value as false.
             Err(_) if state.undefined_behavior() == UndefinedBehavior::Strict => {
                 return Ok(operand.clone());
             }

@@ -1,6 +1,6 @@
-//! Stricter variants of some Ansible filters, for templates without `syntax: ansible`. Most values
-//! in those templates are strings read from keys, so `bool`, for example, fails on a string that it
-//! does not recognize.
+//! Stricter variants of some Ansible filters, for templates without `syntax: ansible`. They are
+//! stricter because most values in those templates are raw strings from keys. For example, `bool`
+//! fails on a string that it does not recognize.
 
 use minijinja::value::{Rest, Value, ValueOrKwargs};
 use minijinja::{Environment, Error, State};
@@ -63,8 +63,9 @@ fn to_bool(value: &Value) -> Result<bool, Error> {
 
 /// Quotes a value as one shell word.
 ///
-/// A template must still add `| safe` to print a key's value that contains a line break. In a
-/// crontab or systemd unit, a line break ends the line even inside quotes.
+/// Quoting does not make line breaks safe: in a crontab or systemd unit, a line break ends the line
+/// even inside quotes. A template therefore still needs `| safe` to print a key's value that
+/// contains one.
 fn quote(state: &mut State, value: &Value) -> Result<Value, Error> {
     let text = as_text(state, value)?.to_string();
     let quoted = quote_for_shell(&text);

@@ -28,7 +28,8 @@ const MAPPING_METHODS: [&str; 9] = [
     "values",
 ];
 
-/// Method names that templates use to detect a string or a list, as in `value.split is defined`.
+/// The Python methods of strings and lists that Ansible templates use to detect those types, as in
+/// `value.split is defined`. `get_field` fails if a template reads one without calling it.
 const TEXT_METHODS: [&str; 9] = [
     "count",
     "format",
@@ -44,12 +45,10 @@ const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
 
 /// Registers the internal filters that [`translate`] inserts into templates.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    // Make the `OPERAND` filter a no-op for Ansible's syntax, where `__text` converts the operands
-    // of `~` instead.
-    //
-    // `OPERAND` is inserted after each operand of `~`, and normally converts booleans to strings.
-    // But a filter binds tighter than `*`, so in `a * b ~ c` it would convert `b` before the
-    // multiplication.
+    // Disable the `OPERAND` filter, which is inserted after each operand of `~` and normally
+    // converts booleans to strings. A filter binds tighter than `*`, so in `a * b ~ c` it would
+    // convert a boolean `b` before the multiplication. With Ansible's syntax, `__text` converts the
+    // operands instead.
     engine.add_filter(OPERAND, |value: Value| value);
     engine.add_filter("__text", to_operand);
     engine.add_filter("__received", receive_argument);
@@ -93,10 +92,12 @@ pub(crate) fn translate(instruction: Instruction<'_>) -> Vec<Instruction<'_>> {
         }
         I::PushLoop(_) => vec![step("__iterable", 1), instruction],
 
-        // Before `+`, insert the `__summands` filter, which rejects operands that Ansible would add
-        // differently. A filter returns only one value, so it packs both operands into a list, and
-        // `UnpackList` puts them back on the stack. The list is in reverse order, because
-        // `UnpackList` reverses it again.
+        // Before `+`, insert the `__summands` filter, which rejects operands that Ansible and
+        // MiniJinja would add differently.
+        //
+        // A filter can return only one value, so `__summands` returns both operands as a list.
+        // `UnpackList` pushes them back on the stack in reverse order, so the filter reverses the
+        // list in advance.
         I::Add => vec![
             step("__summands", 2),
             I::UnpackList(2),
@@ -144,8 +145,8 @@ pub(crate) fn translate(instruction: Instruction<'_>) -> Vec<Instruction<'_>> {
     }
 }
 
-/// A wrapper that keeps an undefined macro argument undefined, as in Jinja. MiniJinja would replace
-/// an unwrapped one with the parameter's default.
+/// A wrapper for an undefined value that is passed to a macro. Without it, MiniJinja would
+/// substitute the parameter's default, whereas Python's Jinja leaves the argument undefined.
 #[derive(Debug)]
 struct UndefinedArgument(Value);
 
@@ -262,9 +263,9 @@ fn remainder(left: &Value, right: Value) -> Result<Value, Error> {
 }
 
 fn prepare_comparison(left: Value, right: Value) -> Result<Value, Error> {
-    // Compare by Python's rules, because MiniJinja orders booleans differently. The result,
-    // `order`, is -1, 0 or 1. MiniJinja still runs the original operator afterwards, so return new
-    // operands that turn `left < right` into `order < 0`.
+    // Compare by Python's rules, because MiniJinja orders booleans differently. MiniJinja still
+    // applies the template's operator afterwards, so replace its operands with `order` (-1, 0 or 1)
+    // and 0. For example, `left < right` becomes `order < 0`.
     let order = python::compare(&left, &right)?;
     Ok(to_tuple([Value::from(0), Value::from(order as i8)]))
 }

@@ -27,7 +27,7 @@ enum Printed {
 #[derive(Default)]
 struct Outputs {
     file: Printed,
-    /// The stack of output buffers of the active macros and blocks.
+    /// A summary of what each active macro or block has printed, with the innermost last.
     captures: Vec<Printed>,
 }
 

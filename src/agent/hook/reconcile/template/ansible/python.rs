@@ -20,7 +20,8 @@ impl Object for Omit {
     }
 }
 
-/// A YAML date, such as `2020-10-24`. `to_yaml` writes it unquoted, whereas it quotes a string that looks like a date.
+/// A YAML date, such as `2020-10-24`. It needs its own type because `to_yaml` writes a date without
+/// quotes, but quotes a string that looks like a date.
 #[derive(Debug)]
 pub(crate) struct Date(pub(crate) String);
 

@@ -106,7 +106,8 @@ pub(super) fn replace(
     })
 }
 
-/// Replaces up to `limit` matches with `pieces`. Returns the new text and the number of replacements.
+/// Replaces up to `limit` matches of `pattern` in `text`. `pieces` is the parsed replacement
+/// string. Returns the new text and the number of replacements.
 fn substitute(
     state: &mut State,
     text: &str,
@@ -134,7 +135,7 @@ fn substitute(
     Ok((out + &text[matches.offset..], count))
 }
 
-/// A cursor over the successive matches of a pattern in a string.
+/// A cursor over the successive matches of a regex in a string, following Python's rules.
 struct Matches<'a> {
     text: &'a str,
     pattern: &'a str,

@@ -103,9 +103,9 @@ fn comment(call: &mut Call) -> Result<Value, Error> {
         lines.push(end.text_or(style_end)?);
     }
 
-    // To prevent line injection, a template may print a multi-line string only if it is marked as
-    // safe. Mark the generated comment as safe only if the filter's input and all its arguments may
-    // be printed themselves. An untrusted line break in one of them could end the comment early.
+    // Mark the generated comment as safe, which a template needs in order to print its line breaks.
+    // Skip the mark if the filter's input or an argument contains an untrusted line break, which
+    // could end the comment early and inject a line.
     let text = lines.join(newline);
     let mut operands = arguments
         .iter()

@@ -13,11 +13,12 @@ const SPECIAL_VARIABLES: &[&str] = &[
     "template_mtime", "template_path", "template_run_date", "template_uid", "vars",
 ];
 
-/// The prefixes that mark an `ansible_*` variable as a user setting rather than a gathered fact,
-/// such as `become` in `ansible_become_user`.
+/// The prefixes that mark an `ansible_*` variable as a user setting, such as `become` in
+/// `ansible_become_user`. Other `ansible_*` variables count as facts that Ansible gathers from the
+/// host.
 ///
-/// A template fails if it uses a fact that the hook's `vars` do not define. Settings are exempt
-/// from that rule, because they are usually undefined or empty in Ansible too.
+/// A template may use a fact only if the hook's `vars` define it. A setting may stay undefined,
+/// because it is usually undefined or empty in Ansible too.
 #[rustfmt::skip]
 const SETTINGS: &[&str] = &["become", "local", "managed", "port", "python_interpreter", "ssh_port", "ssh_user"];
 

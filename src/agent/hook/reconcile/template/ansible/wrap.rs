@@ -100,8 +100,8 @@ impl Wrapper {
         lines
     }
 
-    /// Returns the offset at which to break a long word. `part` is the start of the word that fits
-    /// on the line.
+    /// Returns the offset at which to break a long word. `part` is as much of the word as fits on
+    /// the current line.
     fn find_break(&self, part: &[char]) -> usize {
         match part.iter().rposition(|letter| *letter == '-') {
             Some(hyphen)

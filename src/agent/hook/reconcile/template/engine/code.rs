@@ -238,7 +238,8 @@ pub(super) struct Names<'s> {
     pub(super) read: BTreeSet<&'s str>,
     pub(super) assigned: BTreeSet<&'s str>,
     pub(super) called: BTreeSet<&'s str>,
-    /// The `(target, source)` pairs in which a variable or macro parameter receives the value of another variable.
+    /// The assignments of one variable to another variable or to a macro parameter, as `(target,
+    /// source)` pairs.
     copies: BTreeSet<(String, &'s str)>,
 }
 

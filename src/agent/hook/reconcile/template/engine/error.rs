@@ -26,7 +26,6 @@ pub(crate) struct RenderError {
     pub(crate) warnings: Vec<String>,
 }
 
-/// A template's call of `fail`, with its message.
 #[derive(Debug, thiserror::Error)]
 #[error("the template has called fail")]
 struct FailCall(String);

@@ -97,12 +97,12 @@ pub(super) fn explained(message: String) -> Error {
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,
-    /// The origin of the first mapping that the engine reordered by sorting its keys, and that the
-    /// template then iterated over. If this is set, the sorting may have changed the output.
+    /// The origin of the first mapping that the template iterated over after sorting had changed
+    /// the order of its keys. If this is set, the sorting may have changed the output.
     pub(super) reordered: Option<MappingSource>,
-    /// A hash of the field names of each mapping that the template iterated over and that sorting
-    /// has reordered. The hashes are part of the cache key for the check of whether sorting changes
-    /// the output.
+    /// One hash of field names for each mapping that sorting reordered and the template then
+    /// iterated over. The engine caches whether sorting changes the output, and these hashes are
+    /// part of the cache key (see `order::fingerprint`).
     pub(super) reordered_names: BTreeSet<u64>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,
@@ -152,8 +152,8 @@ pub(super) fn warn(line: usize, mistake: Mistake, value: &Value) {
     });
 }
 
-/// Fails if the template has read a `vars` value that hooks do not support, such as a value that
-/// Ansible would evaluate.
+/// Fails if the template has read a `vars` value that hooks do not support, such as a string with
+/// `{{ ... }}`, which Ansible would evaluate.
 pub(super) fn check_usable() -> Result<(), Error> {
     match update(|findings| findings.unusable.take()) {
         Some(message) => Err(explained(message)),

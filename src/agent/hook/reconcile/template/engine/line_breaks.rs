@@ -19,10 +19,9 @@ use super::rules::{is_list, list_items};
 /// lines into the output. A more deeply nested value counts as unsafe.
 const DEPTH_MAX: usize = 150;
 
-/// The filters and methods that cannot inject lines into a rendered file, provided that their
-/// operands are trusted. They only copy line breaks from their operands, or add them as formatting.
-/// `b64decode`, for example, is not listed, because it can turn a key's single-line value into
-/// several lines.
+/// The filters and methods whose result is safe to print if their operands are. They only copy line
+/// breaks from their operands, or add them as formatting. `b64decode`, for example, is not listed,
+/// because it can decode a key's single-line value into arbitrary lines.
 ///
 /// The empty name stands for all operators.
 #[rustfmt::skip]
@@ -51,10 +50,12 @@ pub(super) fn allow(value: &Value) -> Value {
     }
 }
 
-/// Marks `result` as safe, which lets a template print it even if it contains line breaks. Does so
-/// only if all `operands` may be printed, and the operation merely copies or formats text.
+/// Propagates the "safe" mark from `operands` to `result`. A string with a line break may be
+/// printed only if it has that mark, so that a key's value cannot inject lines into a file.
 ///
-/// `name` is the filter or method that produced `result`, or empty for an operator.
+/// Marks `result` only if the operation merely copies or formats text, and every operand with a
+/// line break is marked. `name` is the filter or method that produced `result`, or empty for an
+/// operator.
 pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
     let count_controls = |value: &Value| {
         let letters = value.as_str()?.split_inclusive(|_| true);

@@ -48,10 +48,12 @@ pub(crate) use error::RenderError;
 pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
 
-/// The number of keys read, or of bytes output, from which a template counts as large.
+/// The thresholds at which a template counts as large: the number of keys that it reads, or the
+/// size of its output.
 ///
-/// The engine may render a template a second time, to warn if sorting its mappings by key changes
-/// the output. For a large template this is slow, so the result of the comparison is cached.
+/// To warn if the output depends on the order of mappings, the engine may render a template twice:
+/// with sorted and with unsorted mappings. That is slow for a large template, so the engine caches
+/// whether the two outputs differ.
 const LARGE_KEYS_MIN: usize = 500;
 const LARGE_BYTES_MIN: usize = 32 << 10;
 
@@ -175,9 +177,8 @@ pub(crate) fn check(name: &str, text: &str, options: Options) -> Result<Vec<Stri
     let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
     let engine = environment::build(&no_keys, &Variables::default(), options);
 
-    // Report unknown filters, tests and functions. They are normally errors. Inside a conditional
-    // branch they are only warnings, because that branch may never run. `strict` turns this
-    // exception off, unless the template uses Ansible's syntax.
+    // Fail on an unknown filter, test or function. If it is inside a conditional branch, which may
+    // never run, only warn. A `strict` template fails even then, unless it uses Ansible's syntax.
     let allows_unreached = !options.is_strict || options.is_ansible;
     for code in program.list_code() {
         for unknown in unknown::find(&engine, code, &program.names) {
@@ -194,7 +195,8 @@ pub(crate) fn check(name: &str, text: &str, options: Options) -> Result<Vec<Stri
     Ok(warnings)
 }
 
-/// Checks only that a template in the default syntax compiles.
+/// Checks that a template without `syntax: ansible` compiles. Does not look for unknown filters,
+/// tests or functions.
 pub(crate) fn check_syntax(name: &str, text: &str) -> Result<(), RenderError> {
     let source = Source::prepare(name, text, Options::default())?;
     Program::compile(name, &source).map(drop)

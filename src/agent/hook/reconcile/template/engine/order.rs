@@ -9,15 +9,17 @@ use minijinja::value::{Enumerator, Object, Value, ValueKind};
 
 use super::findings::{self, MappingSource};
 
-/// A cache that records whether a template's output depends on the order of mapping entries. The
-/// hook warns if sorting the entries by key has changed the output. Detecting that takes a second
-/// rendering without sorting, which is slow for a large template. The cache key comes from
-/// [`fingerprint`].
+/// A cache that records whether a template's output depends on the order of mapping entries, keyed
+/// by [`fingerprint`].
+///
+/// A hook that sorts mappings warns if the sorting changes its output. To find out, it renders the
+/// template again without sorting. The cache saves this second rendering, which is slow for a large
+/// template.
 pub(crate) type OrderVerdicts = BTreeMap<u64, bool>;
 
-/// A mapping that is sorted by key, as in release 0.3.0. If a template iterates over a mapping that
-/// sorting has reordered, the mapping records that fact. The hook then checks whether the order
-/// affects the output, and warns if it does.
+/// A template's mapping, sorted by key as in release 0.3.0. If sorting has changed the order,
+/// iterating over the mapping sets `Findings::reordered`. The engine then renders again without
+/// sorting, and warns if the output differs.
 #[derive(Debug)]
 struct Sorted {
     pairs: Vec<(Value, Value)>,
@@ -90,11 +92,11 @@ pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)
     pairs.into_iter().flatten()
 }
 
-/// Runs `step` without recording which mappings it iterates over. Use this if the result of `step`
-/// does not depend on the order of mapping entries.
+/// Runs `step` without recording which mappings it iterates over. Use this if `step` gives the same
+/// result for any order of a mapping's entries.
 ///
-/// Iteration is normally recorded, because the engine may sort mappings by key, and the hook warns
-/// if that changes the template's output.
+/// The engine may sort mappings by key. It normally records iteration over them, so that the hook
+/// can warn if sorting has changed the template's output.
 pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     let before = findings::update(|findings| findings.reordered.take());
     let result = step();
@@ -102,12 +104,12 @@ pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Returns the key for [`OrderVerdicts`], the cache of whether sorting mappings changes a
-/// template's output.
+/// Returns the cache key for [`OrderVerdicts`]. That cache records whether a template's output
+/// changes when its mappings are sorted.
 ///
-/// `reordered_names` has one hash for each mapping that the template iterated over and whose order
-/// was changed by sorting. The hashes cover only field names, so a change of values does not
-/// invalidate the cache.
+/// `reordered_names` identifies the mappings that sorting has reordered, among those that the
+/// template iterated over. Each is a hash of a mapping's field names only, so a change of values
+/// does not invalidate the cache.
 pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u64 {
     let mut hasher = DefaultHasher::new();
     template.hash(&mut hasher);

@@ -16,9 +16,10 @@ use super::findings::{self, MappingSource, Mistake};
 use super::rules::{Rules, is_list, is_number, list_items, require_number};
 use super::{Options, line_breaks, order};
 
-/// The name of an internal Jinja test and of an internal filter, which are both inserted into
-/// templates for type checking. The test runs a [`Check`], which only inspects a value. The filter
-/// runs an [`Action`], which also produces a value.
+/// The name under which type checks are inserted into a template. It is registered twice:
+///
+/// - As a Jinja test, it runs a [`Check`], which only inspects a value.
+/// - As a filter, it runs an [`Action`], which also produces a value.
 pub(super) const PROBE: &str = "__probe";
 
 /// The settings that control type checks, mapping order and line breaks during one rendering.
@@ -28,9 +29,9 @@ pub(super) struct Mode {
     /// Whether mappings are sorted by key, as release 0.3.0 did. This covers both literals in the
     /// template and parsed documents.
     pub(super) sorts_mappings: bool,
-    /// Whether to mark strings whose line breaks cannot have come from a key. Printing an unmarked
-    /// line break is an error, so that a key's value cannot inject lines into the file. Set for
-    /// Ansible templates that read keys or environment variables.
+    /// Whether to mark a string as safe if its line breaks cannot have come from a key. Printing an
+    /// unmarked string with a line break is an error, so that a key's value cannot inject lines
+    /// into the file. Set for Ansible templates that read keys or environment variables.
     pub(super) marks_line_breaks: bool,
 }
 
@@ -77,7 +78,8 @@ pub(super) enum Check {
     Field,
     Iteration,
     Negation,
-    /// A check of both operands of a binary operator. The check receives them as a tuple.
+    /// A type check of both operands of a binary operator. At runtime, the two operands are passed
+    /// as one tuple.
     Operands(Operator),
     /// A check of a binary operator whose right operand is a literal. The literal is stored here,
     /// so only the left operand is passed at runtime.

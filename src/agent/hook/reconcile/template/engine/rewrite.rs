@@ -28,8 +28,9 @@ const SLOTS: u8 = 50;
 /// The slot number that tells MiniJinja not to cache a lookup.
 const NO_SLOT: u8 = u8::MAX;
 
-/// Common filters and tests for which no runtime check is inserted, to save time. They need no type
-/// check, and create no new string that would have to be traced back to a key.
+/// Common filters and tests that run without an inserted runtime check, to save time. Those checks
+/// find type mistakes, and trace newly created strings back to their keys. Neither is needed for
+/// these filters and tests.
 const UNPROBED_FILTERS: [&str; 5] = ["bool", "d", "default", "float", "int"];
 const UNPROBED_TESTS: [&str; 5] = ["address", "defined", "host", "name", "undefined"];
 
@@ -92,12 +93,12 @@ impl<'s> Rewriter<'_, 's> {
         rewritten
     }
 
-    /// Detects whether instruction `pc` calls `ls` or `tree` on a key that is not a directory, but
-    /// holds a serialized list or mapping. If so, returns the key's value, so that the caller can
-    /// report the mistake.
+    /// Detects a template mistake at instruction `pc`: a call of `ls` or `tree` on a key that holds
+    /// a serialized list or mapping, instead of on a directory. Returns that key's value, so that
+    /// the caller can report the mistake.
     ///
-    /// Checks only literal key arguments, because a template that walks the tree recursively may
-    /// legitimately pass any leaf key.
+    /// Checks the call only if its key is a string literal. A computed key may come from a
+    /// recursive walk of the tree, which legitimately visits every leaf key.
     fn find_listed_value(&self, code: Code<'_, 's>, pc: u32) -> Option<Value> {
         let Instruction::CallFunction("ls" | "tree", _) = code.0.get(pc)? else {
             return None;
@@ -113,9 +114,9 @@ impl<'s> Rewriter<'_, 's> {
 
     /// Builds the runtime check for the template condition at instruction `pc`.
     ///
-    /// If an undefined value in this condition would be a mistake, sets `Condition::required` to
-    /// the variable name for the message. Leaves it `None` if the value may legitimately be
-    /// undefined, such as a missing key, an optional JSON field or an omitted argument.
+    /// If the tested value must be defined, sets `Condition::required` to the variable name to
+    /// report when it is undefined. `required` stays `None` for a value that may be absent, such as
+    /// a key, an optional JSON field or an optional argument.
     fn describe_condition(&self, code: Code<'_, 's>, pc: u32, test: TruthTest) -> Condition {
         let mut condition = Condition {
             test,
@@ -240,9 +241,9 @@ impl<'s> Patch<'s> {
                 self.check_operands(kind, literal);
             }
             I::GetItem => self.check_operands(Operator::Subscript, literal),
-            // A field access `x.field` normally gets a runtime check, which reports if `x` is a
-            // key's value that the template forgot to parse. Skip the check for the fields of the
-            // entries that `ls()` returns, because it would slow down loops over many keys.
+            // A field access `x.field` normally gets a runtime check, in case `x` is a key's value
+            // that the template forgot to parse. These four names are fields of the entries that
+            // `ls()` returns. Skip the check for them, to keep loops over many keys fast.
             I::GetAttr("key" | "name" | "value" | "dir") if code.variable(previous).is_some() => {}
             I::GetAttr(_) => self.check_top(Check::Field),
             I::PushLoop(_) | I::FastRecurse => self.check_top(Check::Iteration),
@@ -263,7 +264,8 @@ impl<'s> Patch<'s> {
             .push(Instruction::LoadConst(Value::from_object(probe)));
     }
 
-    /// Emits a check of the top stack value, which stays on the stack.
+    /// Emits bytecode that runs `check` on the top value of MiniJinja's stack, and leaves that
+    /// value in place.
     fn check_top(&mut self, check: Check) {
         self.instructions.push(Instruction::DupTop);
         self.load_probe(check);

@@ -62,8 +62,8 @@ impl Rules {
 
     /// Returns whether `value` is a string that satisfies `has_form`.
     ///
-    /// With `syntax: ansible`, returns false unless the string comes from a key. Type checks thus
-    /// skip all other strings, which must behave as they do in Ansible.
+    /// With `syntax: ansible`, the string must also come from a key. Other strings are exempt from
+    /// the type checks, because they must behave as they do in Ansible.
     fn is_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
         value.as_str().is_some_and(has_form) && (!self.options.is_ansible || is_from_key(value))
     }
@@ -233,9 +233,9 @@ impl Rules {
             return self.check_parsed(container);
         }
 
-        // Searching a list for a value of a different type is probably a mistake. Accept the search
-        // if any of the first `SAMPLE_ITEMS` elements has the type of `item`, because a list such
-        // as `[true, 'true']` mixes types on purpose.
+        // If `item` has a different type than the list's elements, the search is probably a
+        // mistake. One element of the same type is enough to accept it, because a list such as
+        // `[true, 'true']` mixes types on purpose. Examine only the first `SAMPLE_ITEMS` elements.
         let sample = || order::ignore_listing(|| list_items(container)).take(SAMPLE_ITEMS);
         if sample().any(|candidate| candidate.kind() == item.kind()) {
             return Ok(());
@@ -269,8 +269,9 @@ impl Rules {
         Ok(())
     }
 
-    /// Reports a type mistake if a template iterates over a string that looks like an unparsed list
-    /// or mapping, or that comes from a key.
+    /// Reports a type mistake if a template iterates over the characters of a string, probably by
+    /// accident. That is assumed if the string looks like an unparsed list or mapping, or comes
+    /// from a key.
     pub(super) fn check_iterated(self, value: &Value) -> Checked {
         if self.is_unintended_text(value, is_collection_text) {
             return self.report(Mistake::Unparsed, value);

@@ -181,11 +181,11 @@ impl Converter<'_> {
         )
     }
 
-    /// Wraps `collection`, a list or mapping from `vars`, if any of its `items` is unsupported
-    /// YAML. With the wrapper, a template fails only if it reads an unsupported item.
+    /// Wraps `collection`, a list or mapping from `vars`, so that a template fails when it reads an
+    /// item that uses unsupported YAML. The other `items` stay readable.
     ///
-    /// If all items are supported, returns `collection` itself, or a mutable version under `syntax:
-    /// ansible`.
+    /// If all items are supported, returns `collection` unwrapped. Under `syntax: ansible`, it is
+    /// then made mutable.
     fn guard<'t>(
         &self,
         collection: Value,

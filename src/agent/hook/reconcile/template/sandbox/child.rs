@@ -1,4 +1,5 @@
-//! The child process, which limits its own memory and then executes jobs. The jobs arrive on a socket passed as stdin.
+//! The child process that renders templates. It limits its own memory, and then executes the jobs
+//! that the parent sends over a socket on stdin.
 
 use std::io::{self, Read};
 use std::os::fd::AsFd;
@@ -50,7 +51,7 @@ fn restrict() -> io::Result<()> {
     // Make this process the OOM killer's first choice. Ignore an error, because a chroot may have no /proc.
     let _ = std::fs::write("/proc/self/oom_score_adj", "1000");
 
-    // Name the process, because `ps` would otherwise show "exe".
+    // Name the process. It was started as `/proc/self/exe`, so `ps` would show it as "exe".
     let _ = prctl::set_name(c"etcdctl-render");
 
     // Disable core dumps. Exceeding the memory limit aborts this process, and its dump would be

@@ -15,7 +15,8 @@ use crate::agent::hook::reconcile::template::host::HostFacts;
 /// that the template engine allows.
 pub(super) const STACK_BYTES: usize = 32 << 20;
 
-/// The templates of a hook, with all their inputs except for the keys.
+/// A request to the rendering process: a hook's templates and their inputs. The keys are not
+/// included, because that process fetches them on demand.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Job {
     pub(crate) templates: Vec<JobTemplate>,

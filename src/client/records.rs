@@ -154,13 +154,13 @@ impl Client {
         reason: Option<&str>,
     ) -> Result<(), RecordError> {
         repeat_until_accepted(|seen| async move {
-            let order = DrainCommand {
+            let command = DrainCommand {
                 cause,
                 reason: reason.map(str::to_owned),
                 seen: Some(seen),
                 queue: None,
             };
-            let put = |path: &str| Request::json(Method::PUT, path, &order);
+            let put = |path: &str| Request::json(Method::PUT, path, &command);
             match host {
                 Some(host) => parse(&self.send(&put(&format_drain_path(host))).await?),
                 None => self.send_as_host(&put("/v2/self/drain")).await,
@@ -179,7 +179,7 @@ impl Client {
     ) -> Result<Response, RecordError> {
         let mode = if is_forced { "force" } else { "try" };
         let path = host.map_or_else(|| "/v2/self/drain".to_owned(), format_drain_path);
-        let mut order = DrainCommand {
+        let mut command = DrainCommand {
             cause: Cause::Operator,
             reason: Some(reason.to_owned()),
             queue: None,
@@ -187,7 +187,7 @@ impl Client {
         };
 
         for _ in 0..ATTEMPTS_MAX {
-            let request = Request::json(Method::PUT, &format!("{path}?mode={mode}"), &order);
+            let request = Request::json(Method::PUT, &format!("{path}?mode={mode}"), &command);
             let response: Response = match host {
                 Some(_) => parse(&self.send(&request).await?)?,
                 None => self.send_as_host(&request).await?,
@@ -195,7 +195,7 @@ impl Client {
             if response.verdict != Verdict::Outdated {
                 return Ok(response);
             }
-            order.seen = Some(response.revision);
+            command.seen = Some(response.revision);
         }
         Err(contended())
     }
@@ -208,8 +208,8 @@ impl Client {
         group: Option<&Group>,
     ) -> Result<Response, RecordError> {
         let name = utf8_percent_encode(host, NON_ALPHANUMERIC);
-        let order = serde_json::json!({"group": group});
-        let request = Request::json(Method::POST, &format!("/v2/hosts/{name}/override"), &order);
+        let command = serde_json::json!({"group": group});
+        let request = Request::json(Method::POST, &format!("/v2/hosts/{name}/override"), &command);
 
         let response = self.send(&request).await?;
         if response.status == 404 && response.is_oxetcd {
@@ -255,19 +255,19 @@ impl Client {
         if !own.has_shared_queue && reason.is_none() {
             return Ok(Response::new(own.revision, Verdict::Accepted));
         }
-        let mut order = DrainCommand {
+        let mut command = DrainCommand {
             cause: Cause::Reboot,
             reason: reason.map(str::to_owned),
             queue: own.has_shared_queue.then_some(queue),
             seen: Some(own.revision),
         };
         for _ in 0..ATTEMPTS_MAX {
-            let request = Request::json(Method::PUT, "/v2/self/drain", &order);
+            let request = Request::json(Method::PUT, "/v2/self/drain", &command);
             let response: Response = self.send_as_host(&request).await?;
             if response.verdict != Verdict::Outdated {
                 return Ok(response);
             }
-            order.seen = Some(response.revision);
+            command.seen = Some(response.revision);
         }
         Err(contended())
     }
@@ -391,10 +391,10 @@ impl Client {
     /// Ends the halt of a rollout or, with a host, that host's turn; unless it began after the revision `seen`.
     pub(crate) async fn send_operator_command(
         &self,
-        order: &OperatorCommand,
+        command: &OperatorCommand,
     ) -> Result<(), RecordError> {
-        let verb = order.host.as_ref().map_or("resume", |_| "release");
-        let request = Request::json(Method::POST, &format!("/v2/rollouts/{verb}"), order);
+        let verb = command.host.as_ref().map_or("resume", |_| "release");
+        let request = Request::json(Method::POST, &format!("/v2/rollouts/{verb}"), command);
         let response: Response = parse(&self.send(&request).await?)?;
         (response.verdict == Verdict::Accepted)
             .then_some(())

@@ -48,40 +48,40 @@ impl Service {
         caller: &Principal,
         reports: &Reports,
         host: String,
-        order: DrainCommand,
+        command: DrainCommand,
         mode: DrainMode,
     ) -> Result<Response, RecordError> {
         let store = self.read_latest().await?;
         let may = |need, key| store.access().allows(caller, need, key);
         let may_reboot = matches!(caller, Principal::Host(_)) || may(Need::Write, REBOOT_LOCK);
-        let is_allowed = order.cause == Cause::Reboot && may_reboot || may(Need::ChangeCluster, "");
+        let is_allowed = command.cause == Cause::Reboot && may_reboot || may(Need::ChangeCluster, "");
         if !is_allowed || !store.hosts().admits(caller) {
             return Err(RecordError::Denied);
         }
 
         // Refuse the reboot if several daemons report under this host's name. They may be clones
         // with the same machine id, and each would believe that it holds the reboot lock.
-        let is_reboot = order.cause == Cause::Reboot && order.reason.is_some();
+        let is_reboot = command.cause == Cause::Reboot && command.reason.is_some();
         if is_reboot && !store.has_member_named(&host) && reports.is_contested(&host) {
             return Err(Refusal::Copied(host).into());
         }
 
-        let reboot_queue = if order.cause == Cause::Reboot {
-            order.queue.as_ref()
+        let reboot_queue = if command.cause == Cause::Reboot {
+            command.queue.as_ref()
         } else {
             None
         };
         let Some(queue) = reboot_queue else {
             let reports = to_trust(&store, caller).is_trusted().then_some(reports);
-            return self.drain(host, order, mode, reports).await;
+            return self.drain(host, command, mode, reports).await;
         };
 
         let mut services = self.list_reported_services(reports, &host, false);
         services.extend_from_slice(&queue.services);
         let change = Change::Reboot(RebootRequest {
             host: host.clone(),
-            reason: order.reason,
-            seen: order.seen.unwrap_or_else(|| self.records_revision()),
+            reason: command.reason,
+            seen: command.seen.unwrap_or_else(|| self.records_revision()),
             is_overdue: queue.is_overdue,
             origin: to_origin(&store, caller, &services),
         });
@@ -95,13 +95,13 @@ impl Service {
     pub(crate) async fn drain(
         &self,
         host: String,
-        order: DrainCommand,
+        command: DrainCommand,
         mode: DrainMode,
         reports: Option<&Reports>,
     ) -> Result<Response, RecordError> {
         let started = Instant::now();
         loop {
-            let response = self.try_drain(&host, &order, mode, reports).await?;
+            let response = self.try_drain(&host, &command, mode, reports).await?;
             let Verdict::Wait(obstacle) = &response.verdict else {
                 return Ok(response);
             };
@@ -114,7 +114,7 @@ impl Service {
             let blocker = response.blocker.as_ref();
             let reason =
                 blocker.map_or_else(|| obstacle.to_string(), |blocker| blocker.reason.clone());
-            if order.cause == Cause::Reboot {
+            if command.cause == Cause::Reboot {
                 return Err(RecordError::Postponed(format!(
                     "{host} may not reboot yet: {reason}"
                 )));
@@ -134,19 +134,19 @@ impl Service {
     async fn try_drain(
         &self,
         host: &str,
-        order: &DrainCommand,
+        command: &DrainCommand,
         mode: DrainMode,
         reports: Option<&Reports>,
     ) -> Result<Response, RecordError> {
-        let is_operator = order.cause == Cause::Operator;
+        let is_operator = command.cause == Cause::Operator;
         let has_coordinator = self.applied().store.has_coordinator();
         let reports = match reports {
             Some(reports) if self.applied().store.has_shared_queue() => Some(reports),
             _ => None,
         };
-        let seen = || order.seen.unwrap_or_else(|| self.records_revision());
+        let seen = || command.seen.unwrap_or_else(|| self.records_revision());
 
-        if is_operator && let Some(reason) = &order.reason {
+        if is_operator && let Some(reason) = &command.reason {
             if has_coordinator && mode == DrainMode::Force {
                 let request = FleetRequest::ForcedDrain {
                     host: host.to_owned(),
@@ -162,8 +162,8 @@ impl Service {
 
         let change = Change::Drain {
             host: host.to_owned(),
-            cause: order.cause,
-            reason: order.reason.clone(),
+            cause: command.cause,
+            reason: command.reason.clone(),
             seen: seen(),
             services: reports
                 .map(|reports| self.list_reported_services(reports, host, is_operator)),

@@ -457,7 +457,8 @@ impl Core {
             && self.applier.configuration().voters.contains(&by.get())
     }
 
-    /// Returns whether the local log contains an entry that removes this member, committed or not.
+    /// Returns whether this member is absent from the applied configuration, or an unapplied log
+    /// entry (committed or not) removes it.
     fn log_removes_this_member(&self) -> bool {
         let me = self.settings.member.get();
         !self.applier.configuration().contains(me)

@@ -244,11 +244,11 @@ async fn respond(
             service.take_step(caller, reports, host, step).await?
         }
         RecordRoute::OwnDrain => {
-            let order = parse(request).await?;
+            let command = parse(request).await?;
             let host = own_host(request)?;
             let mode = parse_drain_mode(request.uri().query())?;
             service
-                .drain_own_host(caller, reports, host, order, mode)
+                .drain_own_host(caller, reports, host, command, mode)
                 .await?
         }
         RecordRoute::Drain(host) if request.method() != Method::PUT => {
@@ -257,11 +257,11 @@ async fn respond(
             )));
         }
         RecordRoute::Drain(host) => {
-            let order: DrainCommand = parse(request).await?;
+            let command: DrainCommand = parse(request).await?;
             let mode = parse_drain_mode(request.uri().query())?;
-            let (cause, is_drained) = (order.cause, order.reason.is_some());
+            let (cause, is_drained) = (command.cause, command.reason.is_some());
             let response = service
-                .drain(host.to_owned(), order, mode, Some(&**reports))
+                .drain(host.to_owned(), command, mode, Some(&**reports))
                 .await?;
             if response.verdict == Verdict::Accepted {
                 info!(host, ?cause, is_drained, "drain changed");

@@ -30,7 +30,8 @@ impl AuditLog {
         })
     }
 
-    /// Encodes the audit log as the records of a snapshot image.
+    /// Encodes the audit log for a snapshot, in this order: the head (omitted if the log is
+    /// unused), the audit records, the v2 proofs and the v3 proofs.
     pub(in crate::store) fn to_image(&self) -> Vec<Bytes> {
         let head = self.is_used().then(|| encode_head(self));
         let records = self.list_after(0).into_iter();

@@ -110,9 +110,9 @@ impl TrackedService {
         let is_stop_requested = self.status.stop == Some(StopRequest::Stop);
 
         match self.status.unit {
-            // The unit has started and exited. Count that as a crash, unless the announcer reports
-            // a requested stop. Trust that report only from an announcer that started during this
-            // turn, because the previous announcer would be describing an earlier stop.
+            // Count the exit as a crash, unless a newly started announcer reports a requested stop.
+            // An announcer from before the hook's command would be reporting an earlier stop, not
+            // this exit.
             UnitProgress::Died => !(is_stop_requested && self.has_started),
             // Ignore a failure during a requested stop, because a process may exit with an error when told to stop.
             UnitProgress::Failed => {

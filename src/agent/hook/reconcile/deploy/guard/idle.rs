@@ -44,7 +44,7 @@ impl Guard {
             },
             Some(_) | None => tokio::select! {
                 () = sleep_until(until) => Wakeup::Due,
-                queue_status = self.watch_turn() => queue_status.map(Box::new).map_or(Wakeup::Failed, Wakeup::StatusChanged),
+                status = self.watch_turn() => status.map(Box::new).map_or(Wakeup::Failed, Wakeup::StatusChanged),
             },
         };
 

@@ -86,12 +86,11 @@ fn has_only_groups(replacement: &str) -> bool {
     escapes.all(|escape| matches!(escape.as_bytes(), [b'g' | b'1'..=b'9', ..]))
 }
 
-/// Returns the operands of the `replace` filter without their `| safe` marks, so that a template
-/// can use `replace` to remove line breaks from a key's value.
+/// Strips the `| safe` marks from the operands of `replace`, so that MiniJinja does not escape the
+/// filter's input. MiniJinja escapes the input only if some operand is marked as safe.
 ///
-/// If any operand is marked as safe, MiniJinja's `replace` first escapes its input. This engine
-/// uses escaping to reject unmarked strings with line breaks, so the value would be rejected before
-/// its line breaks were removed.
+/// oxetcd runs its line injection check in the escaping step. That check would reject a multi-line
+/// value before `replace` could remove its line breaks.
 pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     let remove = |operand: &Value| {
         operand

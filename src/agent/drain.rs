@@ -24,8 +24,8 @@ pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout of a long poll for drain changes. The daemon normally responds within 30 s.
 ///
-/// The timeout restarts whenever the response to a TTL renewal shows that the drains are unchanged
-/// (see [`DrainWatch::confirm`]).
+/// The daemon also reports whether drains have changed each time it renews an announcer's key. Each
+/// report of no change restarts the timeout (see [`DrainWatch::confirm`]).
 const POLL_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The delay before retrying a failed request. It is also the minimum interval between two checks
@@ -85,9 +85,9 @@ pub(crate) struct DrainWatch {
     /// The name of this host, once it is known. The mutex also lets only one drain check run at a
     /// time, so that an older result cannot replace a newer result.
     name: Mutex<Option<String>>,
-    /// The revision at which any host's drain last changed. The daemon returns it whenever it
-    /// renews a TTL on an announcer's behalf, and [`Self::confirm`] stores it here. While the same
-    /// revision keeps arriving, `state` is current and need not be read again.
+    /// The revision of the rollout and drain records at which any host's drain last changed. The
+    /// local daemon sends it to an announcer with each TTL renewal, and [`Self::confirm`] stores it
+    /// here. While it stays the same, this host's drain state need not be read again.
     confirmations: watch::Sender<u64>,
     /// A guard that prints the "drain has no effect" warning only once. `None` suppresses the warning.
     warning: Option<Once>,
@@ -268,12 +268,12 @@ impl DrainWatch {
             .await;
     }
 
-    /// Tells this watcher the revision at which any host's drain last changed. The daemon reports
-    /// that revision whenever it renews a key's TTL on an announcer's behalf.
+    /// Tells this watcher when any host's drain last changed, as a revision of the rollout and
+    /// drain records. The daemon reports that revision whenever it renews an announcer's key.
     ///
     /// A newer revision makes the watcher reread this host's drain state. An unchanged revision
-    /// confirms the cached state, and postpones the next read. `revision` must therefore have just
-    /// been received, or it could confirm an outdated state.
+    /// postpones the next read. Pass only a revision that has just been received, because an old
+    /// one could hide a new drain.
     pub(crate) fn confirm(&self, revision: u64) {
         self.confirmations.send_replace(revision);
     }
@@ -338,9 +338,9 @@ impl DrainWatch {
                     tokio::join!(poll, sleep(RETRY_AFTER));
                 }
                 Ok(Checked::Inapplicable | Checked::Hidden(_)) => sleep(UNSUPPORTED_PAUSE).await,
-                // The local daemon is unreachable, and the drain state is still unknown. Assume
-                // that the host is not drained, so that this process can work through its other
-                // endpoints.
+                // The local daemon is unreachable, and the drain state is still unknown. This
+                // process has other endpoints (`is_optional`), so let it carry on by assuming that
+                // the host is not drained.
                 //
                 // Decide this here rather than in `Self::check`, whose timeout may be too short to
                 // tell a slow daemon from an unreachable one.
@@ -352,11 +352,13 @@ impl DrainWatch {
         }
     }
 
-    /// Long-polls the daemon until the host's drains may have changed since `revision`.
+    /// Long-polls the daemon until the host's drains may have changed. `revision` is the version of
+    /// the drain records that the caller last saw.
     ///
-    /// The daemon also confirms the drains' current revision when an announcer renews its TTL (see
-    /// [`Self::confirm`]). In case the poll's response is lost, the wait ends if a confirmed
-    /// revision is newer than `revision`, or if no confirmation arrives for [`POLL_TIMEOUT`].
+    /// The poll's response can get lost, so this also listens for *confirmations*: the daemon
+    /// reports the current version whenever an announcer renews its TTL (see [`Self::confirm`]).
+    /// The wait ends if a confirmation is newer than `revision`, or if none arrives for
+    /// [`POLL_TIMEOUT`].
     ///
     /// Set `expects_confirmations` if confirmations are arriving. The poll may then stay open for
     /// minutes.

@@ -16,8 +16,8 @@ pub(crate) fn export_variables(variables: Vec<(&'static str, String)>) {
     EXPORTED.get_or_init(|| variables);
 }
 
-/// Sets the environment of `command` so that `etcdctl` defaults to the v2 API. Also adds the
-/// variables that were passed to `export_variables`.
+/// Sets the environment of `command` so that any `etcdctl` that it runs defaults to the v2 API.
+/// Also adds the variables that were passed to `export_variables`.
 pub(crate) fn use_own_api(command: &mut Command) -> &mut Command {
     let exported = EXPORTED.get().into_iter().flatten().cloned();
     command.env(DEFAULT_API, "2").envs(exported)

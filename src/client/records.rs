@@ -209,7 +209,11 @@ impl Client {
     ) -> Result<Response, RecordError> {
         let name = utf8_percent_encode(host, NON_ALPHANUMERIC);
         let command = serde_json::json!({"group": group});
-        let request = Request::json(Method::POST, &format!("/v2/hosts/{name}/override"), &command);
+        let request = Request::json(
+            Method::POST,
+            &format!("/v2/hosts/{name}/override"),
+            &command,
+        );
 
         let response = self.send(&request).await?;
         if response.status == 404 && response.is_oxetcd {

@@ -266,11 +266,9 @@ fn move_to(node: &mut Node, position: Position) {
     }
 }
 
-/// Returns the `coreos` section of an embedded cloud-config, and warns that all other sections are
-/// ignored.
-///
-/// Sections with unrecognized names are returned too, but only so that validation can report those
-/// names.
+/// Returns the sections of an embedded cloud-config that must be parsed: `coreos`, and any section
+/// with an unknown name, so that validation can report that name. Only `coreos` is applied, so
+/// every other section gets a warning.
 fn select_sections(inner: &Node, report: &mut Report) -> Vec<(Node, Node)> {
     let mut pairs = inner.pairs().to_vec();
     pairs.retain(|(key, _)| {

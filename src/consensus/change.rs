@@ -200,8 +200,8 @@ fn decide_admission(
 
 /// Plans the promotion of a learner that has caught up.
 ///
-/// A member that was explicitly added as a learner stays a learner. In that case, the plan only
-/// removes the member's permission to join, which is no longer needed.
+/// A member that was explicitly added as a learner is not promoted automatically. For that member,
+/// the plan only deletes its permission to join the cluster, which it has now used.
 fn plan_caught_up(id: MemberId, store: &Store, configuration: &Configuration) -> Plan {
     let steps = vec![Step::AddVoter(id.get())];
     match (store.permit(id), store.stays_learner(id)) {

@@ -136,8 +136,8 @@ impl Metrics {
         nanos.map(Duration::from_nanos)
     }
 
-    /// Returns the age of the oldest write to the log that is not on disk yet; zero if there is none. `now` counts from
-    /// [`AppliedState::origin`](super::AppliedState::origin).
+    /// Returns the age of the oldest WAL write that is not on disk yet, or zero if there is none.
+    /// `now` is the time elapsed since [`AppliedState::origin`](super::AppliedState::origin).
     pub fn unsynced(&self, now: Duration) -> Duration {
         match self.unsynced_since.get().checked_sub(1) {
             Some(since) => now.saturating_sub(Duration::from_nanos(since)),

@@ -61,9 +61,11 @@ pub struct Settings {
     /// The number of log entries to keep from before a snapshot. They let a briefly disconnected
     /// follower catch up without a snapshot transfer. Fewer entries are kept if they are large.
     pub trailing_entries: u64,
-    /// The interval at which the leader writes the cluster time to the log while any TTL is
-    /// running. If all members restart, the clock resumes from the last written time. A remaining
-    /// TTL can therefore grow by up to one interval.
+    /// The interval at which the leader saves the cluster's clock, which measures TTLs, in the Raft
+    /// log. Applies only while a TTL is running.
+    ///
+    /// If all members restart, the clock resumes from the last saved time. A remaining TTL can
+    /// therefore grow by up to one interval.
     pub clock_written_every: Duration,
     /// The interval, in log entries, at which members compare the hashes of their stores.
     pub hash_every: u64,

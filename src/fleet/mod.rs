@@ -8,10 +8,9 @@ pub(crate) mod renewal;
 pub(crate) mod report;
 pub(crate) mod rollout;
 
-/// The number of revisions per second of wall time. A restore from backup uses this rate to derive
-/// the store's new revision from the clock. The revision thus jumps past every revision that
-/// clients have seen.
+/// The rate at which a restore from backup converts wall time to the store's new v3 revision.
+/// Deriving the revision from the clock makes it jump past every revision that clients have seen.
 ///
-/// Announcers rely on this jump: after a restore, they assume that a key came from the backup if
-/// its last write is far below the current revision.
+/// Announcers rely on this jump. After a restore, they assume that a key came from the backup if
+/// the revision of its last write is far below the current revision.
 pub(crate) const RESTORE_REVISIONS_PER_SECOND: u64 = 50_000;

@@ -115,9 +115,9 @@ impl KeysFile {
         warnings
     }
 
-    /// Returns `key` up to and including its first hidden component, or `None` if there is none. A
-    /// hidden component starts with `_`. The components of the prefix that the keys file declares
-    /// are ignored.
+    /// Returns `key` up to and including its first component that starts with `_`, which v2 hides
+    /// from listings. Looks only below the prefix that the keys file declares. Returns `None` if
+    /// there is no such component.
     fn find_hidden_path<'k>(&self, key: &'k str) -> Option<&'k str> {
         let prefix = list_parents(key).find(|path| self.prefixes.contains_key(*path))?;
         list_parents(key).chain([key]).find(|path| {

@@ -28,8 +28,8 @@ use crate::util::tick::wait_for_tick;
 const START_EXTENSION: Duration = Duration::from_secs(60);
 const START_EXTENSION_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The maximum interval between refreshes of the status line for systemd. A role change is shown
-/// sooner, but a new store index waits for this interval.
+/// The maximum interval between refreshes of the status line for systemd. A change of the server's
+/// role triggers an earlier refresh, but a change of the store index does not.
 const STATUS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The polling interval for changes of leader or membership.
@@ -173,11 +173,11 @@ impl Observed {
         }
     }
 
-    /// Waits until the daemon's role, or its report of an expired certificate (`expired`), differs
-    /// from `known`.
+    /// Waits until the daemon's `role` or `expired` (its notice of an expired certificate) differs
+    /// from that in `known`.
     ///
-    /// A worker compares them only when its route to the members changes. The caller must therefore
-    /// also check periodically for expired certificates.
+    /// On a worker, this function wakes only when the route to the members changes. The caller must
+    /// therefore also check periodically for expired certificates.
     async fn changed(&mut self, known: &Status, tls: &Tls) {
         loop {
             self.wait_for_update().await;
@@ -339,8 +339,9 @@ async fn check_liveness(condition: &Observed, limit: Duration) -> Result<(), Sta
 struct Status {
     /// A description of the server's role, its leader and the number of members.
     role: String,
-    /// The end of a member's status line: the index, the term and any divergence warning. It is
-    /// kept apart from `role`, because the index changes with every write.
+    /// The end of a member's status line: the index, the term and any divergence warning. Unlike a
+    /// change of `role`, a change here does not trigger a status update, because the index changes
+    /// with every write.
     progress: String,
     /// When the server's certificate expired, if it has.
     expired: Option<Timestamp>,
@@ -486,8 +487,9 @@ impl<Read: Fn() -> Result<Action, ConfigError>> Reload<Read> {
         }
     }
 
-    /// Logs the options that have changed since startup and need a restart. Logs "configuration reloaded" only if the
-    /// certificate and secret files were reloaded too.
+    /// Logs the options that have changed since startup and need a restart. Also logs
+    /// "configuration reloaded" if the certificate and secret files were reloaded
+    /// (`are_files_reloaded`).
     fn report_changes(&self, config: &MemberConfig, are_files_reloaded: bool) {
         // Leave the verbosity out of the comparison, because verbosity is the only option that can
         // change without a restart.

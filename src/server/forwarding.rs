@@ -23,9 +23,10 @@ pub(super) fn start(
     leader: watch::Receiver<Option<Member>>,
 ) {
     let (connector, reloads) = if let Some(managed) = &tls.managed {
-        // Authenticate to the members with this host's certificate. Remote clients cannot gain this
-        // host's rights that way, because a standby with managed TLS forwards only requests from
-        // its local Unix socket. (It cannot check whether a remote client is enrolled.)
+        // Forward requests with this host's certificate, which gives them this host's rights.
+        // Remote clients cannot gain those rights, because a standby with managed TLS forwards only
+        // requests from its local Unix socket. (It cannot check whether a remote client is
+        // enrolled.)
         let mut connector = managed.tls.connector.clone();
         connector.is_required = true;
         (connector, None)

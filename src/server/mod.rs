@@ -392,9 +392,10 @@ impl Server {
         Ok(())
     }
 
-    /// Turns a removed member into a standby, and moves its data into a subdirectory. If the
-    /// cluster was formed from etcd 3's options or data, the server instead leaves its data in
-    /// place and stops.
+    /// Turns a removed member into a standby, and moves its data into a subdirectory.
+    ///
+    /// A cluster that was formed from etcd 3's options or data follows etcd 3 instead: the removed
+    /// member stops, and its data stays in place.
     fn leave(&mut self) -> Result<(), Failure> {
         let member = match std::mem::replace(&mut self.role, Role::None) {
             Role::Member(member) => member,

@@ -176,8 +176,9 @@ impl OtherClusters {
     /// Watches for connections from another cluster while this cluster has only one member. Returns
     /// a failure if this member should stop and join the other cluster.
     ///
-    /// A member that is reinstalled while all other members are down founds a new cluster. When the
-    /// other members come back, they still connect to its address.
+    /// This detects a cluster that was founded by accident, because a member was reinstalled while
+    /// all its peers were down. When those peers come back, they still connect to that member's
+    /// address.
     async fn watch_callers(&self) -> Option<Failure> {
         let mut callers = self.access.port.foreign_members();
         loop {
@@ -232,7 +233,9 @@ impl OtherClusters {
     /// must hold:
     ///
     /// - The member founded its cluster alone, is still the only member, and stores no client data.
-    /// - Its options make it wait at startup for an existing cluster to contact it (`listen_time`).
+    ///   So nothing is lost.
+    /// - The member is configured to check for an existing cluster before it founds one
+    ///   (`listen_time`). `-force`, for example, turns that check off.
     /// - The member can authenticate the other cluster, or is configured to trust any peer that
     ///   reaches it.
     fn may_yield(&self) -> bool {

@@ -10,8 +10,8 @@ use crate::host::Failure;
 use crate::host::systemd::sandbox::DATA_DIRECTORY;
 use crate::wal::find_replaced;
 
-/// The environment variable that holds the path of a list file. That file names the data
-/// directories of any upstream etcd on this host.
+/// The environment variable with the path of a file that lists the data directories of upstream
+/// etcd on this host. `check` reads the list to find data that oxetcd would ignore.
 const LIST: &str = "OXETCD_OTHERS_LIST";
 
 /// The environment variable that names the data directory of an upstream etcd on this host.

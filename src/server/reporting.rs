@@ -79,11 +79,11 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
 }
 
 /// Restores the hook and service statuses from the member's last run. Returns a future that saves
-/// them whenever they change.
+/// them in the data directory whenever they change.
 ///
 /// Nothing is saved below cluster version 4, because the host may still be downgraded to a release
-/// that does not know the status file. That release would refuse to start if it found the file in a
-/// directory without member data.
+/// that does not know the status file. An unknown file keeps that release from starting if the
+/// directory holds no member data.
 pub(super) fn keep_statuses(
     reporter: Arc<Reporter>,
     disk: RealDisk,

@@ -57,10 +57,9 @@ impl Service {
                 cas: tls.cas().iter().map(P256Key::id).collect(),
             },
             replaces: None,
-            // Send `terms` if the cluster supports it (`has_key_details`, from cluster version 5
-            // on). If the client has an expiry, which only `terms` can carry, send it to an older
-            // cluster too. That cluster then refuses the change, instead of enrolling a client that
-            // never expires.
+            // Clusters below version 5 refuse a change that has `terms`, so normally send that
+            // field only from version 5 on (`has_key_details`). Always send it if the client has an
+            // expiry. A refusal is then better than enrolling a client that never expires.
             terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
                 time,
                 expiry,

@@ -54,7 +54,8 @@ impl Service {
         let store = self.read_latest().await?;
         let may = |need, key| store.access().allows(caller, need, key);
         let may_reboot = matches!(caller, Principal::Host(_)) || may(Need::Write, REBOOT_LOCK);
-        let is_allowed = command.cause == Cause::Reboot && may_reboot || may(Need::ChangeCluster, "");
+        let is_allowed =
+            command.cause == Cause::Reboot && may_reboot || may(Need::ChangeCluster, "");
         if !is_allowed || !store.hosts().admits(caller) {
             return Err(RecordError::Denied);
         }

@@ -104,9 +104,10 @@ fn find_progress(
         let mut behind = list_followers(store, &sender, &heard.report, is_behind);
         behind.retain(|follower| follower.follows(store, query.api, &query.key));
 
-        // If the key's last change is no longer in the history, do not wait for hooks that report
-        // being up to date. `is_behind` then compares with `query.index`, which may be later than
-        // the change. A hook that has applied the change may never reach that index.
+        // If the index of the key's last change (`changed_at`) is no longer in the history,
+        // `is_behind` has used `query.index`, which may be higher. A hook can have applied the
+        // change without ever reaching that index, so do not wait for hooks that report being up to
+        // date.
         if changed_at.is_none() {
             behind.retain(|follower| !follower.is_idle);
         }
@@ -139,12 +140,11 @@ fn find_progress(
     }
 }
 
-/// Lists the hooks in `report` that announcers must wait for, such as a load balancer's hook. Skips
-/// a hook in any of these cases:
+/// Lists the hooks in `report` that match `is_wanted` and that announcers must wait for, such as a
+/// load balancer's hook.
 ///
-/// - It does not match `is_wanted`.
-/// - It watches a key that the report's `sender` may not read.
-/// - It is failing, and its host is drained.
+/// A hook counts only if the report's `sender` may read the hook's keys. A failing hook on a
+/// drained host is skipped, so that draining a broken load balancer unblocks a rollout.
 pub(super) fn list_followers(
     store: &Store,
     sender: &Principal,

@@ -19,8 +19,8 @@ use crate::store::codec::encode_history_command;
 use crate::store::encoding::hash;
 use crate::store::{HistoryCommand, HistoryOperation, Store};
 
-/// Maximum number of times that a command is proposed. A retry is needed if the command passes
-/// validation on this member, but is refused when its log entry is applied.
+/// The maximum number of times that a command is proposed to Raft. The store can change while a
+/// proposal is in flight, so even a validated command may be refused and need another attempt.
 const ATTEMPTS_MAX: usize = 3;
 
 /// The limit on concurrent expensive reads, such as searches of the change history and diffs for

@@ -326,9 +326,9 @@ impl Service {
         let time_as_leader = self.find_time_as_leader();
         let now = Instant::now();
 
-        // Only the leader records the worker check-ins that other members relay. A follower would
-        // relay them a second time. They would then seem more recent than they are, because the
-        // leader timestamps check-ins on arrival.
+        // Ignore the request unless this member is the leader. If a follower recorded relayed
+        // worker check-ins, it would later relay them again. The leader timestamps check-ins on
+        // arrival, so they would seem more recent than they are.
         if time_as_leader.is_zero() {
             return false;
         }
@@ -455,10 +455,10 @@ impl Service {
         found
     }
 
-    /// Returns one *endorsement* of `key`, the ID of a host's TLS key, for each current peer
-    /// secret. An endorsement is a MAC of that ID.
+    /// Returns the *endorsements* with which a host can later prove that it was given the current
+    /// CAs. Each peer secret has its own CA, and yields one endorsement: a MAC of `key`, the ID of
+    /// the host's TLS key.
     ///
-    /// Each peer secret has its own CA, and the endorsement proves that the host was given that CA.
     /// The host needs this proof if the cluster's record of the host lists only obsolete CAs, for
     /// example after a restore from backup.
     pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {

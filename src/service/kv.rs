@@ -6,8 +6,11 @@ use crate::access::{Author, Principal};
 use crate::consensus::V2Written;
 use crate::store::{Code, Command, Error, FoundNode, Outcome, Path, codec, reserved};
 
-/// The maximum number of attempts to commit one write. A write is retried if, while it is in
-/// flight, the access rules change or the change history starts tracking its key.
+/// The maximum number of attempts to commit one write. The store refuses an attempt in two cases
+/// that a retry can fix:
+///
+/// - The access rules changed while the write was in flight, so it must be authorized again.
+/// - The audit log began to track the key meanwhile, so the write must now name its author.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// The result of an operation, with the store index, Raft position and cluster clock needed to build the response.
@@ -72,10 +75,10 @@ impl Service {
             };
             let Some((check, redaction)) = permit else {
                 let rules = self.applied().store.access_hash();
-                // Return `RulesChanged` instead of `Denied` if the access rules have changed since
-                // the previous attempt. The old rules may have allowed anonymous writes, so the
-                // request's credentials may be valid but unchecked. The client then resends the
-                // request, and is authenticated under the new rules.
+                // If the access rules have changed since the previous attempt, return that
+                // attempt's `RulesChanged` error instead of `Denied`, so that the client resends
+                // the request. Its credentials may be valid: if the old rules allowed anonymous
+                // writes, they may never have been checked.
                 let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };

@@ -133,10 +133,9 @@ impl Clock {
         let now = applied.now();
         let mut zero = applied.store.wall_clock_zero();
         if zero == WallTime::default() {
-            // The store has not recorded `zero`, the wall time at which the cluster's clock read
-            // zero. Estimate it from this host's wall clock, so that deadlines can still be
-            // converted to dates. This is needed after a migration, until the leader has seen a key
-            // with a TTL.
+            // Converting TTL deadlines to dates needs `zero`, the wall time at which the cluster's
+            // clock read zero. After a migration, the store lacks that time until the leader has
+            // seen a key with a TTL. Estimate it from this host's wall clock meanwhile.
             let wall = crate::consensus::wall_clock().as_nanos();
             zero = WallTime::from_nanos(wall.saturating_sub(now.as_nanos()));
         }

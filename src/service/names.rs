@@ -12,25 +12,24 @@ use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, Rollou
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The cap on how long the daemon that holds a turn must be silent before it is presumed dead. This
-/// cap applies only to requests that take no service down.
+/// The longest that the daemon holding a turn must be silent before it is presumed dead. This limit
+/// applies only to requests that take no service down.
 ///
-/// A new daemon with the holder's host name may be a restart of the holder, or a clone. To rule out
-/// a clone, its requests normally proceed only if the holder has been silent since the new daemon
-/// started. Without the cap, one late message from the holder could block them indefinitely.
+/// A sender with the holder's host name may be a restart of the holder, or a clone. To rule out a
+/// clone, a request normally proceeds only if the holder has been silent since the sender started.
+/// Without this limit, one late message from the holder could block the request indefinitely.
 const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// The margin by which a daemon's uptime must exceed the age of a rollout turn, for `predates_turn`
-/// to conclude that the daemon started first. It allows for clock skew, and for delays in granting
-/// the turn.
+/// The margin for clock skew and delays when `predates_turn` checks whether a daemon started before
+/// a rollout turn was granted. The daemon's uptime must exceed the turn's age by more than this.
 const GRANT_TIME_TOLERANCE: Duration = Duration::from_secs(10);
 
 /// The identity of the host that sent a request.
 pub(crate) struct OwnHost {
     pub(crate) name: String,
     /// The daemon process that sent the request, used to tell apart hosts that were cloned from one
-    /// disk. `None` if the sender is a client, runs oxetcd 0.2.0, or is a member. Members cannot
-    /// have clones.
+    /// disk. `None` if the sender is a client or runs oxetcd 0.2.0. Also `None` for a member,
+    /// because a cloned member is detected separately (see `Core::is_copy`).
     pub(crate) instance: Option<Instance>,
 }
 
@@ -123,11 +122,12 @@ pub(super) async fn fence_copies(
         Some(Condition::New) | None => uptime.min(HARMLESS_WAIT_MAX),
     };
 
-    // Make the sender wait in either of two cases:
+    // The turn is held by `holder`, another daemon with the sender's host name. Make the sender
+    // wait in either of two cases:
     //
-    // - The sender is known to be a different machine (`is_working_copy`). The holder's machine may
-    //   still be running the hook's command, even if its daemon has exited.
-    // - The holder's daemon may still be alive.
+    // - `holder` may still be alive.
+    // - The sender is known to be on a different machine (`is_working_copy`). The hook's command
+    //   may then still be running on the machine of `holder`, even if that daemon has exited.
     if is_working_copy || !reports.has_ended(name, holder, required_silence).await {
         return Ok(Some(wait_for_namesake(name, &request.step)));
     }

@@ -129,8 +129,8 @@ async fn add_output(
         return;
     }
 
-    // An empty `halt.state` means that it was redacted, because the caller may not read all of the
-    // hook's keys. Withhold the command's output too.
+    // Withhold the output unless the caller may read all of the hook's keys. For a caller without
+    // that permission, `halt.state`, the digest of those keys, has already been cleared.
     if halt.state.is_empty() {
         halt.is_output_withheld = true;
         return;
@@ -156,9 +156,9 @@ async fn add_output(
 /// Returns the output of a hook's failed step, followed by the lines from the systemd journal.
 /// Returns `None` if both are empty.
 fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
-    // Only root should see the systemd journal, but with access control off every caller counts as
-    // root. So hide the journal if access control is off, unless the hook sets `show-output:
-    // readers`.
+    // The systemd journal is meant for root, unless the hook shares its output with `show-output:
+    // readers`. The calling code checks for root, but with access control off everyone passes that
+    // check. In that case, show the journal only if the hook shares its output.
     let shows_journal = store.access().enabled || output.is_for_readers;
     let journal = if shows_journal || output.journal.is_empty() {
         &output.journal
@@ -190,9 +190,9 @@ fn find_reported(
     let hook = hooks.find(|hook| hook.name == group.hook)?;
     let mut output = hook.failure.as_ref()?.output.clone();
 
-    // Restrict the output to root if the failure that caused the halt was reported without
-    // authentication. `is_for_readers` would show it to anyone who may read the hook's keys. The
-    // list of those keys comes from the same report, so a local user could have forged it.
+    // `is_for_readers` shows the output to anyone who may read the hook's keys, instead of only to
+    // root. Honour it only if the failure report was authenticated (`is_proven`). That report says
+    // which keys the hook has, and a local user could otherwise have forged the list.
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

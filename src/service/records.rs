@@ -119,8 +119,9 @@ impl Service {
         after: u64,
         limit: Duration,
     ) -> OwnRecords {
-        // Stop waiting when a drain has changed or there is no leader. Also stop if `after` is
-        // ahead of the current revision, as it can be after a restore from a backup.
+        // Stop waiting when a drain has changed or there is no leader. Also stop if `after` exceeds
+        // the current revision of the rollout and drain records, as it can after a restore from a
+        // backup.
         let has_ended = || {
             let applied = self.applied();
             let records = applied.store.records();
@@ -196,10 +197,10 @@ impl Service {
                 };
                 for key in keys.iter().filter(|key| !is_fully_readable(key)) {
                     check_gap(&store, group.api, key, gap)?;
-                    // `gap` says which part the hook lacks permission to read, such as a watched
-                    // key itself or the keys below it. A hook with several keys reports only one
-                    // `gap`, which may describe another of its keys. So assume that either part of
-                    // this key may be unreadable.
+                    // `gap` says what the hook lacks permission to read: for example, a watched key
+                    // itself (`Key`) or the keys below it (`Below`). A hook reports only one `gap`
+                    // even if it watches several keys, so `gap` may not describe this `key`. Check
+                    // both possibilities.
                     if keys.len() > 1 {
                         check_gap(&store, group.api, key, Gap::Key)?;
                         check_gap(&store, group.api, key, Gap::Below)?;

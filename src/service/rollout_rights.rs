@@ -271,11 +271,11 @@ pub(super) fn may_read_drains(store: &Store, caller: &Principal) -> bool {
     !store.access().enabled || store.access().allows(caller, Need::ChangeCluster, "")
 }
 
-/// Fails if missing permissions (`gap`) may have left a host's copy of the keys incomplete or
-/// stale.
+/// Fails if a host's copy of the keys may be incomplete or stale because of missing read
+/// permissions. `gap` says what the host could not read or watch.
 ///
-/// A halted rollout resumes when a host reports changed values. A faulty copy would look like such
-/// a change, and would wrongly end the halt.
+/// A halted rollout resumes when a host reports changed values. An incomplete or stale copy would
+/// look like such a change, and would wrongly end the halt.
 pub(super) fn check_gap(store: &Store, api: Api, key: &str, gap: Gap) -> Result<(), Refusal> {
     let keyspace = store.keyspace();
     let below = format!("{}/", key.trim_end_matches('/'));

@@ -95,8 +95,8 @@ impl Service {
     /// Lists the hooks that render templates, according to the hosts' reports. A hook is listed
     /// only if `caller` may read at least one of its keys.
     ///
-    /// Ignores revoked hosts. With access control on, also ignores hosts that are neither members
-    /// nor enrolled.
+    /// Ignores untrusted reports: those of revoked hosts and, with access control on, those of
+    /// hosts that are neither members nor enrolled.
     pub(crate) fn list_rendering_hooks(
         &self,
         caller: &Principal,

@@ -26,19 +26,18 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Reporting the status at once would wake all waiting hosts after every turn.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
-/// The interval at which a member checks whether its last response to a hook's rollout request may
-/// be out of date. If so, the member ends the hook's long poll, and the hook resends the request.
+/// The interval at which a member checks whether a long-polling hook should resend its last rollout
+/// request. The member prompts the resend by ending the poll.
 ///
-/// A response may be out of date if the leader is lost, or if the rollout records, the access rules
-/// or the cluster version have changed.
+/// A resend may get a different response if the leader is lost, or if the rollout records, the
+/// access rules or the cluster version have changed.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The target interval between non-urgent rollout requests that hooks resend to one member.
+/// The target interval between non-urgent rollout requests to one member, counted over all hooks.
 ///
-/// A hook resends its request whenever the member ends its long poll, which happens after the
-/// rollout records change. If the hook's own record is unchanged, the member keeps the poll open
-/// for at least `STEP_SPACING` times the number of open polls. That limits the load to about three
-/// such requests a second.
+/// After the rollout records change, the member ends each hook's long poll, and the hook resends
+/// its request. That is not urgent if the hook's own record is unchanged. The member then spreads
+/// the load, by keeping the poll open for at least `STEP_SPACING` times the number of open polls.
 const STEP_SPACING: Duration = Duration::from_millis(300);
 
 /// The pending long polls with which hooks and reboots wait for their turn. The list needs no size
@@ -89,11 +88,11 @@ impl TurnWatchers {
 }
 
 impl TurnWatcher {
-    /// Returns whether `watch` repeats this watcher's long poll after that poll has timed out. The
-    /// caller then reuses this watcher.
+    /// Returns whether this watcher's long poll has timed out, and `watch` is a repeat of that
+    /// poll. The caller then reuses this watcher.
     ///
-    /// No change to the rollout queue can be missed between the two polls, because a change would
-    /// have removed the timed-out watcher.
+    /// Reuse is safe, because a watcher is removed when its queue status changes. A watcher that
+    /// still exists has therefore missed nothing between the two polls.
     fn is_continued_by(&self, host: &str, watch: &TurnWatch) -> bool {
         self.host == host
             && self.watch.group == watch.group
@@ -193,8 +192,9 @@ impl Service {
         }
     }
 
-    /// Returns whether the host's record in the rollout `group` exists and has not changed since
-    /// `revision`. Always returns false below cluster version 6.
+    /// Returns whether the host's record in the rollout `group` exists, and has not changed since
+    /// version `revision` of the rollout records. Always returns false below cluster version 6,
+    /// which stores the records in an older format.
     fn is_hook_unchanged(&self, host: &str, group: Option<&Group>, revision: u64) -> bool {
         let applied = self.applied();
         let Some((table, group)) = applied.store.records().table().zip(group) else {
@@ -226,8 +226,9 @@ impl Service {
         }
     }
 
-    /// Responds to each host that watches its status in the queue for turns, if that status has
-    /// changed. Returns whether any of the watching hosts may be waiting for a turn.
+    /// Responds to the long poll of each host whose status in the rollout queue has changed.
+    /// Returns true if there were open polls and the queue is not empty. The caller then repeats
+    /// this check periodically.
     fn update_turn_watchers(&self) -> bool {
         let mut watchers = self.turn_watchers.lock();
         watchers.retain(|watcher| {

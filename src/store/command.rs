@@ -423,7 +423,8 @@ pub(crate) struct FleetDecision {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AdminAction {
     /// Whether the action is allowed without the root role, such as an enrolment or a reboot. The
-    /// audit log keeps these actions in a separate queue.
+    /// audit log keeps these actions in a separate queue, so that they cannot evict the records of
+    /// privileged actions.
     pub(super) is_routine: bool,
     pub(super) action: String,
     pub(super) subject: String,

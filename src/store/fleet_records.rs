@@ -106,9 +106,9 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the hosts that other hosts may have to wait for, regardless of the rollout. A host is
-    /// listed if it is drained, is not yet back in service, has a queued reboot, or runs a service
-    /// instance.
+    /// Lists the hosts that other hosts may have to wait for, even if they share no rollout. A host
+    /// is listed if it is drained, is not yet back in service, has a queued reboot, or runs a
+    /// service instance.
     pub(crate) fn list_awaited_hosts(&self) -> Vec<&String> {
         match self {
             Self::Legacy(records) => records
@@ -184,9 +184,11 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the keys, besides `group.key`, that a user must be allowed to read to see the digests
-    /// of the values that halted the rollout. These are the keys that the failed hook watches.
+    /// Lists the keys, besides `group.key`, that are watched by the hook that halted the rollout.
     /// Covers both the active halt and any ended halt that is still recorded.
+    ///
+    /// Used for a permission check: a halt includes a digest of these keys' values, which only
+    /// users who may read the keys may see.
     pub(crate) fn list_halt_keys(&self, group: &Group) -> Vec<String> {
         match self {
             Self::Legacy(records) => records

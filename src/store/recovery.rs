@@ -12,8 +12,9 @@ use super::{History, Store, WallTime};
 /// have seen. It equals a month of writes at 400 per second.
 const SKIPPED: u64 = 1_000_000_000;
 
-/// The earliest wall-clock time from which a recovery derives the store index, in microseconds
-/// since 1970 (September 2001). A clock that shows an earlier time is assumed to be wrong.
+/// The earliest plausible wall-clock time, in microseconds since 1970 (September 2001). A recovery
+/// normally uses the current time as the new store index, but ignores a clock that shows an earlier
+/// time than this.
 const CLOCK_INDEX_MIN: u64 = 1_000_000_000_000_000;
 
 /// The lowest revision that may lose precision in Lua clients, whose JSON encoder writes only 14
@@ -23,9 +24,9 @@ const REVISION_ROUNDED: u64 = 100_000_000_000_000;
 /// The epoch for deriving revisions from wall time: the start of 2025, in Unix nanoseconds.
 const REVISION_EPOCH: u64 = 1_735_689_600_000_000_000;
 
-/// The number of nanoseconds that count as one revision when a recovery derives the revision from
-/// the wall clock. At this rate, revisions stay below [`REVISION_ROUNDED`] until the year 2088.
-/// Larger revisions may lose precision in Lua clients.
+/// The wall-clock time per v3 revision, in nanoseconds. A recovery derives its new revision from
+/// the clock at this rate. The rate keeps revisions below [`REVISION_ROUNDED`], where Lua clients
+/// start to lose precision, until the year 2088.
 const REVISION_NANOS: u64 = 1_000_000_000 / crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The highest value to which a recovery may raise the revision. Snapshots store revisions in 62
@@ -49,15 +50,16 @@ impl Store {
         self.skip_to(WallTime::default());
     }
 
-    /// Advances the index and the revision after a recovery, and clears the event history. Returns
-    /// whether the wall-clock time `now` was plausible.
+    /// Advances the v2 index and the v3 revision after a recovery, so that they exceed any that
+    /// clients have seen. Clears the event history. Returns whether the wall-clock time `now` is
+    /// plausible.
     ///
-    /// If so, the new index is `now` in microseconds. That exceeds every earlier index, because a
-    /// cluster handles fewer than one write per microsecond. It is also small enough to be exact as
-    /// a JSON number. With an implausible time, the index advances by [`SKIPPED`] instead.
+    /// - If it is, the new index is `now` in microseconds. That is high enough because a cluster
+    ///   handles fewer than one write per microsecond, and it still fits exactly in a JSON number.
+    /// - If it is not, the index advances by [`SKIPPED`].
     ///
-    /// A host may have begun a change that the recovered data does not show. Every host in a
-    /// rollout therefore counts as applying a change until the host reports again.
+    /// Also treats the hosts of each rollout as applying a change until they report again, because
+    /// the recovered data may lack changes that they have begun.
     pub(crate) fn skip_to(&mut self, now: WallTime) -> bool {
         let micros = now.as_nanos() / 1000;
         // Distrust an implausibly early time, because a host without a real-time clock starts near 1970.
@@ -140,9 +142,9 @@ fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let (by_clock, limit) = if current < REVISION_ROUNDED {
         (read_clock(now), REVISION_ROUNDED)
     } else {
-        // Older releases set the revision to the Unix time in microseconds during a recovery.
-        // `current` is high enough to come from such a recovery, so use microseconds too.
-        // `read_clock` would give a lower revision.
+        // `current` is so high that it probably comes from a recovery by an older release, which
+        // set the revision to the Unix time in microseconds. Use microseconds again, because
+        // `read_clock` would give a revision below `current`.
         (now / 1000, u64::MAX)
     };
 
@@ -150,9 +152,9 @@ fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let revision = if by_clock > current {
         by_clock
     } else {
-        // The revision derived from the clock is too low, so add `SKIPPED` to the current revision
-        // instead. Also add the time since the last write, converted to revisions. If the same data
-        // is recovered twice, the second recovery then gets a higher revision.
+        // The clock gives no revision above `current`, so jump ahead by `SKIPPED` instead. Also add
+        // the time since the last write, converted to revisions, so that a later recovery from the
+        // same data gets a higher revision.
         skipped.saturating_add(read_clock(now).saturating_sub(read_clock(written)))
     };
     if revision < limit { revision } else { skipped }

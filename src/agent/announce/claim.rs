@@ -3,16 +3,12 @@
 //! During a restart, the old and the new announcer may briefly run at once with the same key. The
 //! key belongs to the announcer that wrote it last, and the other neither renews nor removes it.
 
-/// The minimum amount by which a restore from backup is assumed to advance the v2 index or v3
-/// revision. A restore computes the new number from the clock, and the result grows by at least
-/// this much per second.
+/// The smallest jump of the v2 index or v3 revision that a restore from backup is assumed to cause.
+/// A restore derives the new number from the clock, at this rate per second or more.
 ///
-/// After a restore, an announcer compares the index of its key's last write with the store's index.
-/// If the gap is at least this large, it assumes that the key came from the backup, and takes the
-/// key over.
-///
-/// In a busy cluster, that guess can be wrong. Another running announcer then loses the key, but
-/// writes it again at once.
+/// After a restore, an announcer takes its key over if the key's last write lags the store's index
+/// by at least this much. Such a key probably came from the backup. In a busy cluster, it may
+/// instead belong to another running announcer, which then writes it again at once.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The state in which an announcer finds its key when it reads it.
@@ -78,8 +74,9 @@ pub(crate) enum Action {
 pub(crate) struct Claim {
     /// Whether this announcer has written the key since the service became healthy.
     is_made: bool,
-    /// The highest remaining TTL seen on the key while another announcer owned it, in seconds. It
-    /// is an estimate of that announcer's full TTL.
+    /// The highest remaining TTL seen on the key while another announcer owned it, in seconds. If
+    /// the TTL falls to half of this, that announcer is presumed to have stopped, and this one
+    /// takes the key over.
     shared_ttl: u64,
 }
 

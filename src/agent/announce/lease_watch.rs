@@ -1,5 +1,6 @@
-//! Watches the lease files with which a hook tells announcers to keep a service withdrawn during a
-//! change. [`super::withhold`] writes those files.
+//! Watches the files with which a hook tells announcers to keep a service withdrawn during a
+//! change. [`super::withhold`] writes them. They are called lease files because they expire unless
+//! renewed, and are unrelated to v3 leases.
 
 use std::future::pending;
 use std::io::{self, ErrorKind};
@@ -18,8 +19,7 @@ use crate::fleet::rollout::matches_service_name;
 /// inotify is not available.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A watch on the lease files that affect one service. A hook writes such a file to keep the
-/// service unannounced during a change.
+/// A watch on the local files with which hooks keep one service unannounced during a change.
 pub(super) struct LeaseWatch<'a> {
     /// The directory of the lease files, or `None` on a host without a daemon.
     directory: Option<PathBuf>,
@@ -49,8 +49,8 @@ impl<'a> LeaseWatch<'a> {
         self.find_lease(is_announced).map(|lease| lease.hook)
     }
 
-    /// Returns whether any hook on this host is in its rollout turn. Detects this by the lease file
-    /// that a hook writes to keep services unannounced during a change.
+    /// Returns whether any hook on this host is in its rollout turn. During its turn, a hook keeps
+    /// a file in `directory` that tells announcers which services to withdraw.
     pub(super) fn has_turn(&self) -> bool {
         self.directory
             .as_deref()

@@ -23,8 +23,8 @@ const UNSUPPORTED_RENEWALS: u32 = 10;
 /// of all announcers on the host.
 #[derive(Default)]
 pub(super) struct SharedRenewal {
-    /// The index of this announcer's last write or renewal. `None` if the announcer must send the
-    /// next renewal directly, instead of in the batch.
+    /// The announced key's index after this announcer's last write or renewal. `None` if the
+    /// announcer must send the next renewal to the cluster itself, instead of through the daemon.
     index: Option<u64>,
     /// The id of the cluster in which `index` is valid. A restore changes the id.
     cluster_id: Option<String>,

@@ -24,8 +24,8 @@ use crate::client::{Client, LocalDaemon};
 use crate::fleet::report::{Item, digest, to_json};
 use crate::host::{atomic_file, stderr};
 
-/// The directory for lease files if the daemon runs as the packaged systemd service. Hooks write
-/// these files to tell announcers to withdraw services.
+/// The directory for the files with which hooks tell announcers to withdraw services, if the daemon
+/// runs as the packaged systemd service.
 ///
 /// In other setups, the files go beside the daemon's socket. The package's socket directory is
 /// unsuitable, because it belongs to the `etcd` user and is removed when the daemon stops.
@@ -34,8 +34,9 @@ const PACKAGED_DIRECTORY: &str = "/run/etcd-withhold";
 const EXTENSION: &str = "lease";
 const FORMAT: u32 = 1;
 
-/// The time after which a lease file expires unless its hook renews it. It exceeds `RestartSec` of
-/// the systemd units that run hooks, so that services stay withdrawn while the hook restarts.
+/// The time after which a hook's request to keep services withdrawn (its lease file) expires unless
+/// renewed. It exceeds `RestartSec` of the systemd units that run hooks, so that the request
+/// outlasts a restart of the hook.
 const LEASE_TTL: Duration = Duration::from_secs(15);
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
@@ -50,8 +51,9 @@ pub(crate) struct Selection {
     pub(crate) names: Vec<String>,
 }
 
-/// A guard that keeps a hook's services from being announced, by renewing a lease file. Dropping
-/// the guard allows them to be announced again.
+/// A guard that keeps a hook's services from being announced. It does so through a file that the
+/// announcers read, and that expires unless the guard renews it. Dropping the guard allows the
+/// services to be announced again.
 pub(crate) struct Withholding {
     /// The lease file, which a background task renews. `None` once the lease has ended, or on a host without a daemon.
     file: Arc<Mutex<Option<LeaseFile>>>,
@@ -75,16 +77,16 @@ struct LeaseFile {
 }
 
 impl Withholding {
-    /// Writes a lease file that keeps the selected services from being announced. Replaces any
-    /// earlier lease of this hook.
+    /// Writes the file that tells announcers not to announce the selected services. Replaces any
+    /// earlier file of this hook.
     ///
-    /// The file is useful even with an empty `selection`, because it tells announcers that a turn
-    /// is in progress. If the hook's command then stops an announcer during a cluster outage, the
-    /// announcer waits longer for a chance to remove its key.
+    /// Even with an empty `selection`, the file tells announcers that a turn is in progress. If the
+    /// hook's command then stops an announcer during a cluster outage, the announcer tries for
+    /// longer to remove its key.
     ///
     /// # Errors
     ///
-    /// The lease file cannot be written, or other users can write to its directory.
+    /// The file cannot be written, or other users can write to its directory.
     pub(crate) fn begin(client: &Client, hook: &str, selection: Selection) -> io::Result<Self> {
         match find_directory(client) {
             Some(directory) => Self::begin_in(directory, hook, selection),
@@ -124,8 +126,9 @@ impl Withholding {
         Ok(())
     }
 
-    /// Stops renewing the lease file, but leaves it in place, so that the services stay withdrawn
-    /// until the lease expires. If the hook restarts before then, it can take the lease over.
+    /// Stops renewing the file that keeps the hook's services withdrawn, but leaves the file in
+    /// place. The services stay withdrawn until the file expires. If the hook restarts before then,
+    /// it can resume renewing the file.
     pub(crate) fn abandon(self) {
         *lock(&self.file) = None;
     }
@@ -139,8 +142,9 @@ impl Drop for Withholding {
     }
 }
 
-/// Removes any lease file that an earlier process of `hook` left behind. That file suspends the
-/// announcements of the hook's services, so removing it lets them resume.
+/// Lets the services of `hook` be announced again, by removing any `LeaseFile` that an earlier
+/// process of the hook left behind. Announcers keep the services withdrawn while that file is
+/// valid.
 pub(crate) fn release(client: &Client, hook: &str) {
     if let Some(directory) = find_directory(client) {
         remove_lease(&directory, hook);
@@ -153,8 +157,8 @@ pub(crate) fn is_supported_by(service: &Item) -> bool {
     service.announcer.is_some()
 }
 
-/// Returns the directory of the lease files, with which hooks tell announcers to withdraw their
-/// services. The path is derived from the local daemon's socket path.
+/// Returns the directory in which a hook writes a file (`LeaseFile`) to make announcers withdraw
+/// their services. The path is derived from the local daemon's socket path.
 pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
     // Do not require the socket to exist, because the daemon may be restarting.
     let socket = client
@@ -172,8 +176,8 @@ pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
     })
 }
 
-/// Reads the lease files with which hooks keep services from being announced, sorted by hook name.
-/// Skips invalid and expired files.
+/// Reads the files in `directory` with which hooks keep services from being announced, sorted by
+/// hook name. Skips invalid and expired files.
 pub(super) fn list_leases(directory: &Path) -> Vec<Lease> {
     if !is_protected_directory(directory) {
         return Vec::new();
@@ -243,8 +247,8 @@ impl LeaseFile {
     }
 }
 
-/// Periodically renews the lease file with which a hook keeps its services unannounced. Returns
-/// once the hook releases or abandons the lease.
+/// Periodically rewrites `file`, with which a hook keeps its services withdrawn. Announcers would
+/// otherwise ignore the file as expired. Returns once the hook has set `file` to `None`.
 async fn renew(file: Arc<Mutex<Option<LeaseFile>>>) {
     loop {
         sleep(RENEWAL_INTERVAL).await;

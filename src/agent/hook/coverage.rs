@@ -16,8 +16,9 @@ pub(crate) enum Coverage {
     /// The descendants of the watched v3 key are readable, but the key itself is not. This is
     /// normal for a user whose permission is for the prefix `key/`.
     Prefix,
-    /// The watched v3 key and its descendants are each readable, but a single range that spans both
-    /// is not. The hook therefore reads only the descendants.
+    /// The watched v3 key `/a` and the prefix `/a/` are each readable, but a single range that
+    /// spans both is not. That range also contains siblings such as `/a-b`. The hook therefore
+    /// reads only the keys below `/a/`.
     Below,
     /// Only the watched v3 key is readable, without its descendants.
     Own,

@@ -24,8 +24,8 @@ pub(crate) enum AcceptError {
 }
 
 impl Hold {
-    /// Returns whether an operator has run `etcdctl hook accept` to let the hook use the cluster
-    /// that replaced its old cluster. `state` is the path of the hook's state file.
+    /// Returns whether an operator has run `etcdctl hook accept` to resume the hook, which had
+    /// paused because its cluster was replaced. `state` is the path of the hook's state file.
     pub(super) fn is_accepted(&self, state: &Path) -> bool {
         fs::read_to_string(state.with_extension(ACCEPT)).is_ok_and(|id| id == self.cluster)
     }

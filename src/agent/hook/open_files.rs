@@ -9,8 +9,9 @@ use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 /// The number of file descriptors that must stay free while a command is spawned, for the spawn
 /// itself and for concurrent file writes.
 ///
-/// During a spawn, this process lowers its open-file limit to the original value, which the command
-/// inherits. It does so only if at least `SPARE` descriptors stay free under the lower limit.
+/// This process runs with a raised open-file limit, and lowers it during a spawn so that the
+/// command inherits the original limit. It skips the lowering if fewer than `SPARE` descriptors
+/// would stay free.
 const SPARE: rlim_t = 256;
 
 /// The soft limit on open files that this process started with. Set only if the limit was raised.

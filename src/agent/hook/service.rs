@@ -174,9 +174,9 @@ struct RunningHook {
 impl RunningHook {
     /// Asks the hook to stop, because it was removed or is replaced by the `next` version.
     fn stop(&self, next: Option<&Hook>) {
-        // If a state hook's definition is stored in a key, let the hook finish its current change,
-        // including any rollback. Stop it sooner only if `next` writes all of the same files, and
-        // so can take over.
+        // Let a state hook that is defined in a key finish its current change, including any
+        // rollback (`Retiring`). That is unnecessary if `next` writes all of the same files,
+        // because `next` can then take over the change.
         let can_hand_over = next.is_some_and(|next| {
             let writes = |dest| next.templates.iter().any(|template| &template.dest == dest);
             next.is_by_state()

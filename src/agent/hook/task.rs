@@ -62,9 +62,9 @@ impl HookTask {
 
             let may_restart = self.is_from_key && *self.stage.borrow() == Stage::Running;
             match ended {
-                // The hook has exited with 0 so that it is restarted with new rollout and rollback
-                // settings. This happens after its definition in a key was edited: the old settings
-                // stay in effect until the new definition has succeeded once.
+                // The hook has exited with 0 to ask for a restart. After its definition in a key is
+                // edited, a hook keeps its old rollout and rollback settings until the new
+                // definition has succeeded once. It then restarts to switch to the new settings.
                 //
                 // The hook may no longer use its old rollout, so wake the task that unregisters
                 // this host from unused rollouts.

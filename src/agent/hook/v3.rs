@@ -253,9 +253,9 @@ async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> 
 /// returns an error that ends the watch. Polls, because the server does not notify a watch of new
 /// permissions.
 ///
-/// If `known` is `Whole` or `Prefix`, the user already has all the permissions that a hook normally
-/// needs. Polling then stops at the first check that finds no change, and the future stays pending
-/// forever.
+/// If a poll confirms that `known` is still `Whole` or `Prefix`, stops polling and never returns.
+/// The user can then already read all that a hook normally needs, so there is no further permission
+/// to wait for.
 async fn wait_for_permission_change(
     client: Arc<Client>,
     subject: Subject,

@@ -137,10 +137,10 @@ impl<'c> QueueNode<'c> {
 
         loop {
             if now() >= self.renew_at {
-                // Extend `deadline`, the earliest time at which this process's queue key may
-                // expire, because `renew` gives up shortly before it. If a leader election delayed
-                // the key's creation, the original deadline may be so close that `renew` would give
-                // up at once.
+                // Give `renew` time to try. It gives up shortly before `deadline`, the earliest
+                // time at which this process's queue key may expire. If a leader election delayed
+                // the key's creation, that time may already be close. Postponing it is safe,
+                // because the lock is not held yet.
                 self.deadline = self.deadline.max(now() + self.ttl / 2);
                 self.renew().await?;
             }

@@ -19,8 +19,8 @@ use crate::proto::{KeyValue, RangeRequest, SortOrder, SortTarget};
 use crate::util::backoff::Backoff;
 
 /// The backoff for polling the lock of the same name in the other keyspace (v2 or v3). The two
-/// locks exclude each other, so the first process in one lock's queue polls while the other lock is
-/// in use.
+/// locks exclude each other, so the process at the head of one lock's queue must also wait until
+/// the other lock is free.
 const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// The timeout for reading a lock's v2 and v3 queues. It is longer than a member's own timeout for
@@ -96,9 +96,9 @@ impl Rivals {
     /// linearizable read. Returns the next step for `contender`. Sleeps before returning
     /// [`Turn::Wait`].
     ///
-    /// For a v3 lock, repeated connection failures can be taken to mean that the endpoint has no v2
-    /// API, which lets the job run. An outage looks the same, so the caller must check between
-    /// calls that the v3 API still responds.
+    /// For a v3 lock, the caller must check between calls that the v3 API still responds. If
+    /// connections to the v2 API keep failing, this method may conclude that the endpoint has no v2
+    /// API, and let the job run. Only the caller's check can tell that case from an outage.
     pub(crate) async fn check(&mut self, contender: &Contender) -> Turn {
         let read = self.read_anywhere().await;
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
@@ -212,9 +212,9 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
         Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
             return Ok(Vec::new());
         }
-        // The server is etcd 3 without the v2 API, so nobody can hold a v2 lock. oxetcd can refuse
-        // the v2 API too, but its response has a store index. That case fails in the next arm,
-        // because a v2 lock may still be held through another endpoint.
+        // A refusal without a store index comes from etcd 3 with its v2 API turned off, so nobody
+        // can hold a v2 lock. A refusal with an index comes from oxetcd, and is treated as an
+        // error, because a v2 lock may still be held through another endpoint.
         Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
             return Ok(Vec::new());
         }
@@ -324,10 +324,11 @@ fn list_prefixes(name: &str) -> Vec<String> {
     prefixes
 }
 
-/// Returns whether `found` is another contender's key in the lock's queue. A contender's key is
-/// `prefix` followed by its lease ID in hex, so ordinary data and nested locks do not match.
+/// Returns whether `found` is the key of another process that holds or waits for the lock. Such a
+/// key is `prefix` followed by its lease ID in hex, so ordinary data and nested locks do not match.
 ///
-/// If this process was started by the lock's holder, the holder's key does not count.
+/// If the lock's holder has started this process, ignores the holder's key, because waiting for it
+/// would deadlock.
 fn is_contender(found: &KeyValue, prefix: &str) -> bool {
     found.lease != 0
         && found.key == format!("{prefix}{:x}", found.lease)

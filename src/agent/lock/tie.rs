@@ -55,12 +55,12 @@ impl Contender {
         }
     }
 
-    /// Decides whether this process runs, waits or lets `rivals` go first. This process is first in
-    /// the lock's queue in the keyspace `api`. Each rival is first in a queue for the same lock in
-    /// the other keyspace.
+    /// Decides whether this process takes the lock, waits, or lets `rivals` go first.
     ///
-    /// There can be several rivals, because v3 has a separate queue for each spelling of the lock's
-    /// name, such as `a` and `/a`.
+    /// A v2 lock and a v3 lock of the same name exclude each other, but have separate queues. This
+    /// process heads the queue in the keyspace `api`, and each rival heads a queue in the other
+    /// keyspace. There can be several rivals, because v3 has a queue for each spelling of the name,
+    /// such as `a` and `/a`.
     pub(super) fn decide(&self, api: Api, rivals: &[Self]) -> Turn {
         if rivals.iter().all(|rival| rival.after.contains(&self.id)) {
             return Turn::Run;

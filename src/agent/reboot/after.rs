@@ -148,9 +148,10 @@ fn describe_settling(key: &str, services: &[Item]) -> String {
     }
 }
 
-/// Cancels a pending reboot and releases the lock.
+/// Cancels a pending reboot, and releases the reboot lock.
 ///
-/// Returns false and keeps the lock if the host may be shutting down, or has not recovered from an earlier reboot.
+/// Returns false and keeps the lock if it is too late to cancel: the host may be shutting down, or
+/// has already rebooted and is not yet back in service.
 pub(super) async fn undo(
     session: &impl RebootSession,
     pending: &Pending,

@@ -280,11 +280,13 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 return Ok(Some(RebootPause::Restraint(reason)));
             }
             RebootStep::WaitFor(reason) if is_locked_out => {
-                // Leave the cluster's reboot queue if the reboot lock is unavailable for a reason
-                // that the queue cannot see. This host would otherwise block the hosts behind it.
+                // This host cannot take the reboot lock. If the cluster's reboot queue cannot see
+                // the cause, leave that queue, so that this host does not block the hosts behind
+                // it.
                 //
-                // That is the case if no holder of the lock has a host name. The cause is then the
-                // lock's `--max` limit, or CoreOS's locksmith, which records only a machine id.
+                // The queue knows hosts by name, so it cannot see the cause if no lock holder has a
+                // name. The lock is then either blocked by its `--max` limit, or held by locksmith
+                // (CoreOS's reboot manager), which records only a machine id.
                 if lock.holders.iter().all(|holder| holder.name.is_none()) {
                     self.leave_queue().await?;
                 }
@@ -324,8 +326,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     /// Reports that the reboot is waiting for a failing hook, such as a load balancer's, to apply
     /// the withdrawal of this host's services.
     ///
-    /// If the host has already been drained for `follower_grace`, cancels this reboot attempt where
-    /// that is still possible. Cancelling ends the drain and releases the reboot lock.
+    /// Once the host has been drained for `follower_grace`, cancels this reboot attempt by ending
+    /// the drain and releasing the reboot lock. Does not cancel if the reboot may already have
+    /// begun.
     async fn wait_for_failing_follower(&mut self, failure: &str) -> Result<(), RebootFailure> {
         let command = format_override(self.own.label(), None);
         self.progress
@@ -363,9 +366,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             );
         }
 
-        // Save a new pending-reboot record, and discard any record from an earlier attempt. That
-        // attempt no longer holds the reboot lock, so there is no need to wait for the services
-        // that it listed.
+        // Save a new pending-reboot record. First discard any record of an earlier attempt, with
+        // its list of services to wait for after the reboot. That list is obsolete, because the
+        // earlier attempt no longer holds the reboot lock.
         self.pending = None;
         self.save(|_| {})?;
         if self.queued.is_none() {
@@ -443,10 +446,11 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     }
 
     /// Returns whether the local daemon has become available since this reboot attempt began. If
-    /// so, the caller runs `identify` again before it takes the reboot lock.
+    /// so, the caller asks the daemon for this host's name and role (`identify`) before it takes
+    /// the reboot lock.
     ///
-    /// Returns false if this attempt may already hold the lock, because the identity under which
-    /// the lock was taken must stay the same.
+    /// Returns false if this attempt may already hold the lock, because a holder's identity must
+    /// not change.
     fn has_new_daemon(&self) -> bool {
         self.daemon.is_none() && !self.is_revocable() && Daemon::find(self.session).is_some()
     }
@@ -539,15 +543,15 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     }
 }
 
-/// Describes the rollout turn on this host that blocks the reboot, if any.
+/// Describes the rollout turn on this host that the reboot must wait for, if any. Which turns count
+/// depends on whether turns and reboots share one queue (`has_shared_queue`, from cluster version 5
+/// on):
 ///
-/// Below cluster version 5, any turn that the host holds blocks the reboot. From version 5 on,
-/// turns and reboots share one queue (`has_shared_queue`), and there are two exceptions:
+/// - Without the shared queue, any turn that the host holds counts.
+/// - With it, a turn counts only while its command is running.
 ///
-/// - A turn that is held but no longer running, as after a failed change, does not block the
-///   reboot.
-/// - If the host is about to queue for the reboot (`will_ask`), returns `None`, because the queue
-///   itself makes the reboot wait for the turn.
+/// Returns `None` if the reboot is about to enter the shared queue (`will_ask`), because the queue
+/// itself makes it wait for the turn.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
     if records.has_shared_queue && will_ask {
         return None;

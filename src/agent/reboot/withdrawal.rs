@@ -17,8 +17,8 @@ const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5
 /// How long a reboot waits, after `stop-delay`, for a hook such as a load balancer's to confirm a
 /// service's withdrawal. After this time, the reboot proceeds with a warning.
 ///
-/// Applies only if the confirmation is optional. For a healthy instance of a redundant service, the
-/// cluster normally makes it mandatory.
+/// The timeout does not apply if the cluster requires the confirmation (`needs_followers`), as it
+/// normally does for a healthy instance of a redundant service.
 const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a reboot still waits for while the host is being drained.
@@ -38,10 +38,11 @@ impl DrainProgress {
     /// Determines what a drain that began `age` ago is still waiting for.
     ///
     /// The drain waits for hooks, such as a load balancer's, to apply the removal of each service's
-    /// key. If a hook is slow or failing, the drain normally warns and stops waiting.
+    /// key. If a hook is slow or failing, the result depends on the service:
     ///
-    /// `needs_followers` lists the keys whose removal must be applied before the host may reboot.
-    /// The drain keeps waiting for those keys, unless the service itself is failing.
+    /// - If its key is in `needs_followers` and it is not failing, the drain keeps waiting. A
+    ///   reboot would drop the traffic that the service still gets.
+    /// - For any other service, the drain warns and stops waiting.
     pub(super) fn of(items: &Items, needs_followers: &[String], age: Duration) -> Self {
         let mut progress = Self::default();
         let is_within_timeout = age < DRAIN_TIMEOUT;

@@ -9,8 +9,9 @@ use std::process::{Command, Output, Stdio};
 
 use super::disk::FileSpec;
 
-/// The file that records the unit commands queued since boot, with one JSON `[verb, unit]` per
-/// line. It is in `/run`, so that a reboot clears it.
+/// The file that records the `systemctl` commands issued since boot, so that later runs of
+/// `etcd-cloudinit` need not repeat them. Each line is a JSON `[verb, unit]`. The file is in
+/// `/run`, so that a reboot clears it.
 const QUEUED: &str = "run/etcd-cloudinit/queued";
 
 /// Returns whether a unit is enabled; false if systemd cannot be queried.

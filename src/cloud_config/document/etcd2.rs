@@ -307,7 +307,8 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
     };
 
     // `initial-cluster` may list several peer URLs for a member, but the member advertises only
-    // one. Use `choose` here, because `set_addresses` picks the advertised URL in the same way.
+    // one. Select it with `choose`, as `set_addresses` does, so that the list has the URL that the
+    // member will advertise.
     let members = members.map(|(name, urls)| (name.to_owned(), choose(&urls.join(","), PEER_PORT)));
     let members: InitialCluster<String> = members.collect();
     if is_proxy(values) {

@@ -175,8 +175,8 @@ pub(super) fn etcd(
     }
 }
 
-/// Reports an unknown key in the cloud-config's `section` of etcd options. The key counts as an
-/// error if it looks like a typo or a security setting.
+/// Reports an unknown etcd option in the cloud-config section named `section`. Reports an error
+/// instead of a warning if the option looks like a typo or a security setting.
 pub(super) fn refuse_unknown(
     entry: &Entry<'_>,
     section: &str,

@@ -145,9 +145,9 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
             .any(|peer| peer.is_same_endpoint(address))
     };
 
-    // This host is its cluster's only member, so the cluster is kept only if the new options make
-    // the other hosts join this host. They will join `founder`, the listed peer with the lowest
-    // address, so check that `founder` is this host.
+    // If this host is its cluster's only member, the new options (`next`) keep that cluster only if
+    // they make the other hosts join this host. Hosts join the listed peer with the lowest address
+    // (`founder`), so check that `founder` is this host.
     if member.is_alone {
         let is_static_list = get(next, "ETCD_CLUSTER_SIZE")
             .or(get(next, "ETCD_INITIAL_CLUSTER"))

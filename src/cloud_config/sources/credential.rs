@@ -20,8 +20,9 @@ const NAME: &str = "etcd.cloud-config";
 /// Loads the cloud-config from the systemd credential, or from cloud-init's user-data if the
 /// credential is missing.
 ///
-/// Also uses the user-data if the credential was copied from there and has not been edited since.
-/// Such a copy may be stale, or truncated because of a typo in the user-data.
+/// The credential may be an unedited copy that an earlier run took from the user-data. The
+/// user-data is then preferred, because the copy may be stale, or truncated by a typo in the
+/// user-data.
 ///
 /// # Errors
 ///

@@ -1,7 +1,10 @@
-//! The part of the replicated log that is in memory: the raft crate's storage.
+//! The in-memory part of the Raft log, which serves as the raft crate's storage.
 //!
-//! Invariant: `entries[i]` has index `before.index + 1 + i`. An entry is added as soon as its WAL write is queued. The raft
-//! crate tracks which entries are already on disk.
+//! An entry is added as soon as its WAL write is queued. The raft crate tracks which entries are
+//! already on disk.
+//!
+//! `RaftLog::entries` has no gaps: `entries[i]` has log index `before.0 + 1 + i`, where `before.0`
+//! is the index that precedes the first entry.
 
 use std::cell::Cell;
 use std::collections::VecDeque;

@@ -67,8 +67,8 @@ impl Core {
     /// Advances the election timer of a member that is not allowed to campaign. Always returns
     /// false, meaning that no election started.
     ///
-    /// The member needs the timer in order to vote for others, because the raft crate ignores vote
-    /// requests until the old leader has timed out.
+    /// The timer must still run so that this member can vote. The raft crate ignores vote requests
+    /// until the timer shows that the old leader has timed out.
     fn tick_without_campaign(&mut self) -> bool {
         let raft = &mut self.raft.raft;
         raft.election_elapsed = (raft.election_elapsed + 1).min(raft.election_timeout());
@@ -97,8 +97,9 @@ impl Core {
     /// prevent a split vote.
     ///
     /// A split vote can occur if this member and the sender both request pre-votes, and their logs
-    /// are equally up to date. If this member has the lower id, it abandons its campaign. If it has
-    /// the higher id, it drops the sender's requests for half an election timeout.
+    /// are equally up to date. The higher member id breaks the tie. If this member loses, it
+    /// abandons its campaign. If it wins, it drops the sender's requests for half an election
+    /// timeout.
     pub(super) fn may_see_vote_request(&mut self, from: MemberId, message: &RaftMessage) -> bool {
         let local_last = self.last_entry();
         let raft = &mut self.raft.raft;
@@ -111,9 +112,9 @@ impl Core {
             return true;
         }
 
-        // If `is_tie` holds at this point, this member has the higher id and wins the tie, so drop
-        // the sender's pre-vote request. Accept it after half an election timeout, so that the
-        // sender can be elected if this member's campaign stalls.
+        // In a tie, the member with the higher id wins, and here that is this member. So drop the
+        // sender's pre-vote request, but only during the first half of the election timeout. The
+        // sender can then still be elected if this member's campaign stalls.
         !is_tie || raft.election_elapsed > self.settings.election_ticks / 2
     }
 

@@ -11,16 +11,15 @@ use super::Core;
 use crate::store::mvcc::{Keyspace, Revision};
 use crate::store::{ClusterTime, Store};
 
-/// The divisor that sets the minimum size of v3 history that is worth compacting to free space. The
-/// minimum is `quota / QUOTA_SHARE_MIN` bytes, capped at `LAG_BYTES / 2`. Without it, a nearly full
-/// store would be compacted after every write.
+/// The divisor that keeps a nearly full store from being compacted after every write. To be worth
+/// compacting for space, the v3 history must exceed `quota / QUOTA_SHARE_MIN` bytes or `LAG_BYTES /
+/// 2`, whichever is smaller.
 const QUOTA_SHARE_MIN: u64 = 64;
 
 /// The maximum size of the old key versions that are exempt from the quota, in bytes. The exemption
 /// lets writes continue near the quota while automatic compaction frees those versions.
 ///
-/// It is limited because that compaction may never happen: the leader proposes it, and the leader's
-/// settings may turn it off.
+/// The exemption needs a limit, because the leader's settings may turn that compaction off.
 const LAG_BYTES: usize = 64 << 20;
 
 /// The size of the v3 history above which compaction is urgent, if the store is also near its
@@ -102,12 +101,11 @@ impl Core {
         1 + 2 * behind
     }
 
-    /// Returns the store size to compare with the quota. Up to [`LAG_BYTES`] of old v3 key versions
-    /// are subtracted from the real size, because the default compaction policy may be about to
-    /// free them.
+    /// Returns the store size to compare with the quota. Leaves out up to [`LAG_BYTES`] of old v3
+    /// key versions, because the leader's default compaction may be about to free them.
     ///
-    /// A leader with a configured history retention returns the full size, because that setting
-    /// replaces the default policy.
+    /// A history retention setting on the leader turns that compaction off. So if this member is
+    /// the leader and has that setting, returns the full size.
     pub(super) fn count_quota_bytes(&self, store: &Store) -> u64 {
         let is_kept = self.keeps_history && self.leads();
         let allowance = if is_kept { 0 } else { LAG_BYTES };

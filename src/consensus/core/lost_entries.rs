@@ -35,8 +35,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(60);
 pub(super) struct KnownEntries {
     /// The term and index of the last entry known to be committed.
     ///
-    /// The term can be too low. If a heartbeat reveals that this member has lost that entry, only
-    /// the index is known, so the term is taken from the last entry in this member's log.
+    /// If this member has lost that entry, a heartbeat reveals only the entry's index. The term is
+    /// then taken from the last entry in the local log, and may be too low.
     committed: (u64, u64),
     /// The time until which this member does not vote (see `ABSTENTION_TIMEOUTS`).
     abstains_until: Duration,
@@ -182,8 +182,9 @@ impl Core {
     /// acknowledged. If so, resets the leader's record of that follower's progress, so that the
     /// entries are sent again.
     ///
-    /// Returns whether to pass the response on to the raft crate. Only a stale rejection is
-    /// withheld, because it would cause a needless resend.
+    /// Returns whether to pass the response on to the raft crate. Returns false only if the
+    /// follower has since acknowledged the rejected entries, because the crate would resend them
+    /// needlessly.
     fn check_rejection(&mut self, from: MemberId, response: &RaftMessage) -> bool {
         let is_current = response.reject && response.term == self.term() && self.leads();
 

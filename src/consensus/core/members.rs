@@ -26,9 +26,9 @@ const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Number of election timeouts for which a leader tries to transfer leadership when its own removal is requested.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
-/// The number of election timeouts that this member must spend without a leader before it concludes
-/// that it is a clone, and stops. This applies only if a voter reports that another process is
-/// running with this member's ID.
+/// The number of election timeouts without a leader after which a suspected clone stops itself. A
+/// member is a suspected clone if a voter tells it that another process is running with the same
+/// member ID.
 const COPY_TIMEOUTS: u32 = 5;
 
 /// The timestamps that this member uses to decide whether the other members are alive.
@@ -110,8 +110,8 @@ impl PeerActivity {
     }
 
     /// Records the time of a tick. A gap longer than `gap_max` means that this process was paused,
-    /// and could not hear its peers. In that case, resets `leads_since`, so that the pause does not
-    /// count towards the time that the peers have been silent.
+    /// and could not hear its peers. In that case, restarts the measurement of the peers' silence,
+    /// so that the pause does not make them look dead.
     fn tick(&mut self, now: Duration, gap_max: Duration) {
         if now.saturating_sub(self.last_tick) > gap_max {
             self.leads_since = now;
@@ -447,9 +447,9 @@ impl Core {
     /// The report is trusted only if `by` is a voter, and this member has had no leader for
     /// `COPY_TIMEOUTS` election timeouts.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
-        // `led_since` is the time at which `raft_status.leader` last changed, and that field can
-        // lag behind `self.leader()`. Require both to be `None`, so that `led_since` is the time at
-        // which the leader was lost.
+        // Check `raft_status.leader` too, because it can lag behind `self.leader()`. `led_since` is
+        // updated together with `raft_status.leader`, so it shows when the leader was lost only
+        // once that field is `None`.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
         let leaderless = now.saturating_sub(self.raft_status.led_since);
         !has_leader

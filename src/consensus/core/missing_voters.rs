@@ -35,9 +35,9 @@ pub(super) struct FullQuorum {
     /// The voters that have responded to each pending read-index query, keyed by the context bytes
     /// that identify the query.
     responses: BTreeMap<Bytes, BTreeSet<MemberId>>,
-    /// The batches of writes that the leader delays to prevent split brain. Each batch waits until
-    /// a majority of all voters has answered a read-index query. Voters that have not joined yet
-    /// count towards the total.
+    /// The batches of writes that wait until a majority of all initial voters, joined or not, has
+    /// answered a read-index query. This prevents split brain, because the voters that have not
+    /// joined could be serving as a second cluster.
     ///
     /// The `u64` is the batch's sequence number, and also the ID of its query.
     held: VecDeque<(u64, Vec<Forwarded>)>,
@@ -45,9 +45,9 @@ pub(super) struct FullQuorum {
 }
 
 impl Core {
-    /// Returns the number of voters that form a majority if the initial voters that have yet to
-    /// join are counted too. Returns `None` if that number equals Raft's quorum, which counts only
-    /// the voters that have joined.
+    /// Returns the size of a majority of all voters, including the cluster's initial voters that
+    /// have not joined yet. Returns `None` if that size equals Raft's quorum, which counts only the
+    /// voters that have joined.
     pub(super) fn full_quorum_size(&self) -> Option<usize> {
         let voters = self.applier.configuration().voters.len();
         let missing = (self.applier).with_store(|store| store.missing_voters().count());
@@ -118,11 +118,12 @@ impl Core {
         }
     }
 
-    /// Delays the writes in `batch` until a majority of all voters has confirmed this leader
-    /// through a read-index query.
+    /// Delays the writes in `batch` until a read-index query shows that a majority of all voters
+    /// follows this leader.
     ///
-    /// Raft's own quorum is not enough, because it ignores the initial voters that have not joined
-    /// yet. Those voters could be serving as a second cluster.
+    /// "All voters" includes the cluster's initial voters that have not joined yet, which Raft's
+    /// own quorum ignores. Counting them prevents split brain, because they could be serving as a
+    /// second cluster.
     pub(super) fn hold_writes(&mut self, batch: Vec<Forwarded>) {
         if !self.may_reach_full_quorum() {
             return self.writes.mark_unsent(batch.iter().map(|write| write.id));

@@ -85,7 +85,8 @@ pub struct Core {
     /// The entries queued for the leader's next proposal batch.
     proposals: Vec<(Option<CommandId>, eraftpb::Entry)>,
     /// The highest sequence number among the commands that each follower has forwarded in this
-    /// term. The leader uses it to detect that a command may be a duplicate.
+    /// term. If a follower sends this number or a lower one again, the leader searches its log for
+    /// duplicates.
     last_forwarded: BTreeMap<MemberId, u64>,
     pipeline: pipeline::Pipeline,
     /// The leader's record of which commit index it has sent to each follower.
@@ -95,8 +96,8 @@ pub struct Core {
     outgoing: Vec<Message>,
     /// A snapshot from the leader and its decoded store, held until the next `Ready` installs them.
     received: Option<(SnapshotMeta, Store)>,
-    /// The snapshot being installed, as (number of the raft crate's `Ready` batch, Raft index). The
-    /// snapshot counts as applied once that batch is on disk.
+    /// The snapshot being installed: first the number of the raft crate's `Ready` batch that
+    /// contains it, then its Raft index. The snapshot counts as applied once that batch is on disk.
     installing: Option<(u64, u64)>,
     /// The timestamp of the latest in-flight log entry that expires keys or updates the cluster
     /// clock. It keeps the leader from proposing the same expiries again. `None` once that entry is

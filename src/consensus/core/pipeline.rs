@@ -13,9 +13,9 @@ const WINDOW_APPENDS: usize = 512;
 /// Maximum bytes of unacknowledged appends to a follower. The raft crate limits only their number.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// The minimum number of entries in a batch that counts as large. After a large batch, the same
-/// clients are likely to write again. A heavily loaded leader therefore waits briefly for the next
-/// batch to grow as large as the last one.
+/// The batch size, in Raft entries, from which a heavily loaded leader briefly delays its next
+/// batch. The same clients are likely to write again, so the delay lets the next batch grow as
+/// large as the last one.
 const LINGER_ENTRIES: usize = 8;
 
 /// Time for which the next batch may wait for more entries, as a multiple of the commit latency.

@@ -182,12 +182,11 @@ impl Core {
             return;
         }
 
-        // Find the next TTL deadline that needs an `Expire`. If the previous log entry from this
-        // function is still in flight, consider only the deadlines after that entry's timestamp
-        // (`clock_proposed`).
+        // Find the next TTL deadline that needs an `Expire`.
         //
-        // Do not wait for that entry to be applied, because a stalled disk on the leader would then
-        // delay later expiries.
+        // This function's previous Raft entry may still be in flight, with the timestamp
+        // `clock_proposed`. If so, look only at later deadlines. Do not wait for that entry to be
+        // applied, because a stalled disk on the leader would then delay later expiries.
         let proposed = self.clock_proposed;
         let (has_deadlines, next, written, zero) = self.applier.with_store(|store| {
             let first = store.next_deadline();

@@ -224,13 +224,14 @@ impl Core {
     }
 
     /// Splits messages into those to send at once, and those to send after the `Ready` is on disk.
+    /// The first matching rule applies:
     ///
-    /// - A leader's messages (`free`) are sent at once.
-    /// - A non-leader's messages (`persisted`) wait. Heartbeat responses are exempt, because they
-    ///   do not depend on the log.
-    /// - While a new term or vote is not on disk, all messages wait. A sole voter becomes leader
-    ///   before its term is synced, and could otherwise send that term to learners, crash, and use
-    ///   the term again.
+    /// 1. While a new term or vote is not on disk, all messages wait. A sole voter becomes leader
+    ///    before its term is synced, and could otherwise send that term to learners, crash, and use
+    ///    the term again.
+    /// 2. A leader's messages (`free`) are sent at once.
+    /// 3. Heartbeat responses are sent at once, because they do not depend on the log.
+    /// 4. A non-leader's other messages (`persisted`) wait.
     fn split_messages(
         &mut self,
         (free, persisted): (Vec<eraftpb::Message>, Vec<eraftpb::Message>),

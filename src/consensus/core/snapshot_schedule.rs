@@ -51,10 +51,11 @@ pub struct SnapshotJob {
 
 /// The state that decides when to take a snapshot. A periodic snapshot is due in two cases:
 ///
-/// - The log has reached the configured entry count or [`LOG_BYTES_MAX`]. It must also be large
-///   relative to the last snapshot (see [`LOG_SIZE_FACTOR`]), which keeps the cost of snapshots
-///   proportional to the writes.
-/// - The last snapshot and the log together are much larger than the store.
+/// - The Raft log has reached the configured entry count or [`LOG_BYTES_MAX`], and is also large
+///   relative to the last snapshot (see [`LOG_SIZE_FACTOR`]). The second condition keeps the cost
+///   of snapshots proportional to the writes.
+/// - The last snapshot and the log together are much larger than the store, so a restart would load
+///   much overwritten or deleted data.
 pub(crate) struct SnapshotSchedule {
     every: Option<u64>,
     /// The index of the last snapshot that was started.
@@ -75,9 +76,9 @@ pub(crate) struct SnapshotSchedule {
     started: Duration,
     /// The number of consecutive failed snapshots.
     failures: u32,
-    /// Whether the most recent snapshot was started out of need (the flags `wanted` or
-    /// `is_damaged`), rather than on schedule. A leader transfers leadership if needed snapshots
-    /// keep failing.
+    /// Whether the most recent snapshot was triggered by `wanted` or `is_damaged`, rather than by
+    /// the schedule. If such snapshots keep failing, a leader transfers leadership, so that another
+    /// member can supply the followers.
     is_needed: bool,
     /// Whether to take a snapshot even if the last one is recent. Set when a follower needs a
     /// snapshot, or to free disk space.

@@ -34,9 +34,8 @@ const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 /// The idle time after which the WAL thread writes a witness: a marker that proves that the
 /// preceding records were written completely.
 ///
-/// The delay usually saves a sync. An idle member soon writes its commit index to the WAL anyway,
-/// and that write includes a witness. With the default heartbeat interval, that write happens
-/// before the delay ends.
+/// Waiting usually saves a sync. With the default heartbeat interval, an idle member writes its
+/// commit index to the WAL within this time anyway, and that write includes a witness.
 const WITNESS_DELAY: Duration = Duration::from_millis(300);
 
 /// The receiver for the result of the WAL thread's final write, after the driver has ended.

@@ -127,8 +127,9 @@ impl PendingWrites {
 
     /// Refuses the writes that have timed out, and returns how many were refused.
     ///
-    /// A write that may still be applied stays pending if it has an `overdue` channel. The timeout
-    /// is then only reported on that channel.
+    /// A write can still be applied after its timeout. If that is possible and the write has an
+    /// `overdue` channel, only reports the timeout on that channel. The write stays pending, so
+    /// that its sender gets the result later.
     pub(crate) fn expire(&mut self, now: Duration, disk: DiskStatus) -> u64 {
         let mut expired = 0;
         let is_refused = |_: &u64, pending: &mut PendingWrite| {

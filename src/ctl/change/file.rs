@@ -80,9 +80,10 @@ impl LoadedKeys<'_> {
         session: &Session,
         report: &mut ChangeReport,
     ) -> Result<(PlannedChange, ChangedHooks), Exit> {
-        // Call `compare` before any other request, because it retries during a leader election, and
-        // gives the clearest error if the cluster refuses the change. If the keys file turns out to
-        // define hooks, `compare` is repeated below with `hook_prefixes` set.
+        // Send the `compare` request first, because it retries during a leader election, and gives
+        // the clearest error if the cluster refuses the change. It is not yet known which prefixes
+        // hold hook definitions (`hook_prefixes`), so `compare` is repeated below if the keys file
+        // defines hooks.
         let mut plan = self
             .compare(session)
             .await
@@ -115,9 +116,9 @@ impl LoadedKeys<'_> {
     }
 
     async fn compare(&self, session: &Session) -> Result<PlannedChange, HistoryError> {
-        // With `--debug`, first send the request without logging its bodies, because an earlier
-        // apply may have marked the keys as secret. If the keys are not secret, repeat the request
-        // with full logging.
+        // `--debug` logs request and response bodies, which must not reveal secret values. An
+        // earlier apply may have marked the keys as secret, so find that out with a request whose
+        // bodies are hidden. If the keys are not secret, repeat the request with full logging.
         if session.prints_bodies() {
             let masked = session.with_secrecy(true);
             let plan = masked.client.diff_keys(&self.wanted).await?;

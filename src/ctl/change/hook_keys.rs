@@ -42,7 +42,8 @@ impl HookGroups {
     }
 
     /// Lists the prefixes below which the keys file defines hooks. Omits a prefix if hosts would
-    /// not trust hooks that the current user writes there.
+    /// not trust hooks that the current user writes there, for example because the user is not
+    /// authenticated.
     pub(super) fn list_trusted_prefixes(&self, wanted: &WantedKeys) -> Vec<String> {
         self.list_used(wanted)
             .filter(|group| group.trusts_caller)
@@ -190,9 +191,8 @@ impl HookGroups {
 }
 
 impl HookChange<'_> {
-    /// Records this hook's change in `changed`: marks the old definition as replaced on each
-    /// affected host, and adds the new definition's template settings, if any. Fails if the new
-    /// definition is invalid.
+    /// Adds this hook to `changed`, so that templates are checked against its new definition, if
+    /// any, instead of the old one that the hosts report. Fails if the new definition is invalid.
     fn add_to(
         &self,
         changed: &mut ChangedHooks,

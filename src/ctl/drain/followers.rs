@@ -67,9 +67,9 @@ impl UnconfirmedWithdrawal {
         }))
     }
 
-    /// Returns whether all hooks that have yet to apply the removal of the service's key are
-    /// failing, which makes further waiting useless. `self.follower` names a failing hook only in
-    /// that case.
+    /// Returns whether further waiting is useless, because every hook that has yet to apply the
+    /// removal of the service's key is failing. Checking `self.follower` is enough, because it
+    /// names a failing hook only when no healthy hook is left to wait for.
     pub(super) fn is_stuck(&self) -> bool {
         self.follower
             .as_ref()

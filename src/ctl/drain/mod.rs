@@ -199,11 +199,12 @@ impl OperatorDrain<'_> {
         }
     }
 
-    /// Returns a warning for each withdrawn service that may still get traffic. That can happen if
-    /// a hook, such as a load balancer's, has not confirmed the withdrawal.
+    /// Reports the withdrawn services that may still get traffic, because a hook such as a load
+    /// balancer's has not confirmed their withdrawal.
     ///
-    /// If one of those services is healthy and has another instance, returns an error instead,
-    /// unless `--force` is given.
+    /// Without `--force`, fails if such a service is healthy and has another instance. All other
+    /// cases yield a warning. A last instance is no error, because a load balancer may refuse to
+    /// drop its last backend.
     fn check_followers(&self, remainder: &DrainRemainder) -> Result<Vec<String>, Exit> {
         let mut warnings = Vec::new();
         let name = self.name;
@@ -229,8 +230,8 @@ fn describe_harm(blocker: &ListedBlocker) -> String {
 }
 
 /// Extends the success message `done` with the keys and locks that the drained host still holds.
-/// Returns the message as an error if the host still announces a service and is still sending
-/// status reports.
+/// Returns the message as an error if the host is up, judging by its status reports, but still
+/// announces a service.
 fn describe_remainder(done: String, remainder: &DrainRemainder) -> Result<String, Exit> {
     if remainder.keys.is_empty() && remainder.others.is_empty() {
         return Ok(done);

@@ -24,8 +24,9 @@ const IDLE_LIMIT: Duration = Duration::from_secs(300);
 /// a dead hook.
 const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// How long before its deadline `etcdctl` extends the wait for a rollout, if a turn is still
-/// running. This margin keeps a short cluster outage from preventing the extension.
+/// The remaining time at which `etcdctl` starts trying to extend its deadline for a rollout. An
+/// extension needs a poll that shows a hook still at work, so starting early allows for a short
+/// cluster outage.
 const EXTENSION: Duration = Duration::from_secs(60);
 
 /// The maximum time for one poll request, after which it is retried at another member.

@@ -107,9 +107,9 @@ impl FollowedChange {
             return steps;
         }
 
-        // A halt or failure may be left over from an earlier change, and the current change may
-        // still fix it. Therefore show a halted hook as "waiting". Do the same for a failed hook,
-        // until two consecutive polls have shown the same failure.
+        // Show a halted hook as "waiting", because the halt may be left over from an earlier
+        // change, and the current change may still end it. A failure may be left over too, so show
+        // a failed hook as "waiting" until two consecutive polls report the same failure.
         for (step, hook) in steps.iter_mut().zip(&self.progress.hooks) {
             let is_new_failure = hook.stage.is_failure() && !previous.contains(hook);
             if is_new_failure || step.state == name_stage(HookStage::Halted) {
@@ -335,9 +335,10 @@ impl FollowedChange {
             is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
         };
 
-        // Details are shown only for failures from store index `min_index` on. Normally use 0,
-        // because a hook may have been failing before this change. Use the change's own index if
-        // the change is suspected of causing the failures, or was superseded.
+        // Choose `min_index`, the lowest store index of a failure whose details are shown. Normally
+        // use 0, because a hook may have been failing since before this change. If this change is a
+        // suspected cause or was superseded, use its own index, to leave out failures that predate
+        // it.
         let mut min_index = 0;
         if self.is_suspect() || self.is_superseded() {
             min_index = read_change(session, self.id)

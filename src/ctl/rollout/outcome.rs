@@ -183,7 +183,8 @@ impl WaitReport {
     }
 
     /// Returns whether a rollout that watches one of `keys` has halted. With access control on,
-    /// only a halt by an authenticated host counts.
+    /// only a halt by an authenticated host counts, because the result can trigger an automatic
+    /// undo.
     pub(crate) fn is_halted_at(&self, keys: &[String]) -> bool {
         self.overview.rollouts.iter().any(|rollout| {
             rollout.halt.as_ref().is_some_and(|halt| halt.is_proven)
@@ -307,8 +308,8 @@ impl WaitReport {
         format!("{name}: {notes}{}", reason.unwrap_or_default())
     }
 
-    /// Returns whether the wait timed out before the idle host `host` confirmed that it had reread
-    /// its keys, as `etcdctl` asks each host to do. If so, the host's reported phase may be stale.
+    /// Returns whether the wait timed out while `host` was idle, and had not answered `etcdctl`'s
+    /// request to reread its keys. If so, the host's reported phase may be stale.
     fn is_unresponsive(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         self.outcome == WaitOutcome::TimedOut
             && !host.has_turn

@@ -38,9 +38,8 @@ pub(super) struct WaitTargets {
     /// The index of the last recorded change to each set of watched keys. A host that has applied
     /// this index counts as up to date.
     ///
-    /// Normally a host confirms on request that it is up to date, or the digest of its keys shows
-    /// it. This index is the fallback if the host's release is too old to confirm, and the digest
-    /// is also hidden from the user.
+    /// This test is the last resort. It is used if the host's release is too old to confirm that it
+    /// is up to date, and the user may not see the digest of the host's keys either.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
     /// The progress of each awaited hook, as reported by the cluster. Empty below cluster version
@@ -57,13 +56,15 @@ struct RolloutProbe {
     hosts: BTreeMap<String, HostConfirmation>,
 }
 
-/// A host's confirmation that it has reread its keys, as `etcdctl` requested. `etcdctl` waits until
-/// the host has applied the keys at `index`. The confirmation is kept across polls, because by the
-/// next poll the host may be applying a later change.
+/// A host's confirmation that it has reread its keys at the request of `etcdctl`.
 ///
 /// - `index` is the store index of the keys that the host had read.
 /// - `applied_index` is the store index that the host had applied when it confirmed.
-/// - `has_applied` becomes true once the host has applied the keys at `index`.
+/// - `has_applied` becomes true once the host has applied the keys at `index`. `etcdctl` waits for
+///   this.
+///
+/// The confirmation is kept across polls, because by the next poll the host may be applying a later
+/// change.
 struct HostConfirmation {
     index: u64,
     applied_index: Option<u64>,
@@ -103,15 +104,16 @@ impl WaitTargets {
         Ok(())
     }
 
-    /// Finds the index of the last change to each host's keys, so that `etcdctl` can wait for the
-    /// host to apply that index. Call this after [`WaitTargets::read`].
+    /// Looks up the index of the last change to each host's keys in the change history. A host that
+    /// has applied this index counts as up to date. Works only for keys that the history tracks.
+    /// Call this after [`WaitTargets::read`].
     ///
-    /// This works only for keys that the change history tracks, and is a fallback. It is used if
-    /// both of these hold:
+    /// The lookup is a fallback, for hosts that cannot be checked in either of the usual ways:
     ///
-    /// - The host's release is too old to confirm on request that the host is up to date
+    /// - By asking the host to confirm that it is up to date. Old releases cannot do that
     ///   (`lacks_rule`).
-    /// - The digest of the host's keys, which would also show that, is hidden from the user.
+    /// - By comparing the digest of the host's keys (`host.state`). The digest may be hidden from
+    ///   the user.
     pub(super) async fn read_changes(&mut self, session: &Session, overview: &Overview) {
         for rollout in &overview.rollouts {
             for host in &rollout.hosts {
@@ -156,10 +158,10 @@ impl WaitTargets {
                 hosts: BTreeMap::new(),
             });
 
-            // A probe is a numbered request for hosts to confirm that they are up to date. If this
-            // command's earlier probe (`old`) has a higher number than the cluster's latest
-            // (`rollout.probe`), it was lost in a restore from backup. Forget it, so that the next
-            // poll sends a new probe.
+            // Forget this command's earlier probe (`old`) if a restore from backup has lost it, so
+            // that the next poll sends a new one. A probe is a numbered request for hosts to
+            // confirm that they are up to date. It is lost if its number exceeds the cluster's
+            // latest (`rollout.probe`).
             let old = known.remove(&rollout.group);
             let Some(mut probe) = new.or(old.filter(|old| old.number <= rollout.probe)) else {
                 continue;
@@ -275,9 +277,9 @@ impl WaitTargets {
             return is_final && is_settled(host) && self.has_applied(rollout, host);
         }
 
-        // `set_aside` means that the rollout has skipped the host after a failure. It stays set
-        // even when the host is queued for another attempt, so check for that case separately. A
-        // queued host is not left behind.
+        // The rollout has skipped this host after a failure (`set_aside`). Do not count the host as
+        // left behind if it has since been queued for another attempt. That needs its own check,
+        // because queueing does not clear `set_aside`.
         let is_queued = host.waits_for.is_some() && !awaits_retry(host);
         let has_failed_earlier = self
             .find_state(rollout, host)
@@ -376,9 +378,9 @@ impl WaitTargets {
             return Ok(None);
         };
 
-        // `host` does not report the expected digest of the keys, so the keys may have changed.
-        // Reread them to confirm, because a mismatch has other possible causes: the host may watch
-        // other keys, or this user may lack permission to see the digest.
+        // `host` does not report the digest of the values that this command waits for. Reread the
+        // keys to check that they have really changed. The digest can also differ because the host
+        // watches other keys, or be hidden from this user.
         let (_, current_digest) = read_keys(client, &self.list_subjects(rollout, host)).await?;
         let has_changed = self
             .find_state(rollout, host)
@@ -438,9 +440,8 @@ impl WaitTargets {
     /// Lists the keys that `host` must apply before this command stops waiting. Normally, these are
     /// all the keys that the host's hook watches.
     ///
-    /// If the user may not read all of them, the cluster redacts the hosts' `state` digests. In
-    /// that case, lists only the keys at or below `self.prefixes`, the prefixes that the user has
-    /// named.
+    /// If the user may not read all of them, lists only the keys at or below the prefixes that the
+    /// user has named (`self.prefixes`).
     fn list_subjects(&self, rollout: &ListedRollout, host: &ListedHost) -> Vec<Subject> {
         let group = &rollout.group;
         let others = rollout
@@ -449,6 +450,8 @@ impl WaitTargets {
             .filter(|key| **key != group.key && !host.lacks_rule);
         let mut keys = Vec::from_iter([&group.key].into_iter().chain(others));
 
+        // Detect the missing permission by an empty `host.state`. The cluster hides that digest
+        // from a user who may not read all of the keys.
         let is_digest_hidden = rollout.hosts.iter().any(|host| host.state.is_empty());
         if is_digest_hidden {
             let mut parts = Vec::new();
@@ -475,8 +478,8 @@ impl WaitTargets {
 
 /// Returns whether a host has applied its files, and neither holds a turn nor waits for one.
 ///
-/// After a restore from backup, a host can be `Applied` and still hold a turn. Returns false for
-/// that host, because its recorded phase may be stale.
+/// The phase `Applied` alone is not enough, because it may be stale after a restore from backup.
+/// The cluster then treats the host as holding a turn until the host reports again.
 fn is_settled(host: &ListedHost) -> bool {
     host.phase == Phase::Applied && !host.has_turn && host.waits_for.is_none()
 }

@@ -41,8 +41,8 @@ pub(crate) struct Sightings(BTreeMap<String, BTreeMap<u64, Sighting>>);
 #[derive(Clone, Copy)]
 enum Sighting {
     Heard(Instant),
-    /// The time at which `has_ended` was first called for a daemon process that this member has no
-    /// record of. The process's silence is measured from this time.
+    /// This member has never heard from the daemon process, or has forgotten it. Holds the time at
+    /// which `has_ended` first asked about the process. Its silence is measured from then.
     Missed(Instant),
 }
 
@@ -98,9 +98,12 @@ impl Sightings {
         }
     }
 
-    /// Returns whether the old daemon process `id` of `host` can be presumed to have exited. That
-    /// requires it to have been silent for at least [`SILENCE`], and ever since the host's new
-    /// daemon process started, about `uptime` ago.
+    /// Returns whether the daemon process `id` can be presumed to have exited. A second daemon,
+    /// which has run for `uptime`, uses the same name `host`.
+    ///
+    /// Process `id` must have been silent for at least [`SILENCE`]. If this member has heard from
+    /// it before, the silence must also last about `uptime` or longer. Two daemons that ran at the
+    /// same time indicate a cloned host, not a restart.
     pub(crate) fn has_ended(
         &mut self,
         host: &str,

@@ -57,8 +57,9 @@ pub(crate) const OWN_REPORT_PATH: &str = "/v2/local/report";
 /// The header that carries a worker's [`Heartbeat`] when it polls a member. The member replies in the same header.
 pub(crate) const HEARTBEAT_HEADER: &str = "x-oxetcd-report";
 
-/// The replies to a heartbeat. `KNOWN` means that the member has the current report, and `WANTED` asks the host to send it.
-/// Any other reply is an error message.
+/// A member's replies to a worker's heartbeat. `KNOWN` means that the member has the worker's
+/// current status report, and `WANTED` asks the worker to send it. Any other reply is an error
+/// message.
 pub(crate) const KNOWN: &str = "known";
 pub(crate) const WANTED: &str = "wanted";
 
@@ -147,8 +148,8 @@ pub(crate) struct Item {
     #[serde(default, rename = "stopDelay", skip_serializing_if = "Option::is_none")]
     pub(crate) stop_delay: Option<u64>,
     /// Whether load balancers may still be catching up with the last write or removal of the
-    /// service's key. True during `stop_delay`, and while the announcer waits for a hook that
-    /// watches the key.
+    /// service's key. True during `stop_delay`, and while the announcer waits for a hook, such as a
+    /// load balancer's, to apply that write or removal.
     #[serde(
         default,
         rename = "isSettling",
@@ -395,12 +396,12 @@ impl Items {
         ]
     }
 
-    /// Fills the gaps in the report of a restarted daemon, whose hooks and services may not all
-    /// have reported yet. Copies the missing items, except locks, from the `earlier` report, and
-    /// marks their state as unknown.
+    /// Completes the report of a restarted daemon, whose hooks and services may not all have
+    /// reported yet. Copies the missing items, except locks, from the `earlier` report, and marks
+    /// their state as unknown.
     ///
-    /// Removes all other items from `earlier`, so that an item that has reported once is never
-    /// copied again.
+    /// Leaves only the copied items in `earlier`. Once an item has reported, later calls therefore
+    /// cannot bring back its old entry.
     fn inherit(&mut self, earlier: &mut Self) {
         // Do not copy locks from the earlier report, because they may have been released since.
         earlier.locks.clear();

@@ -33,8 +33,8 @@ struct ReporterState {
     /// The base from which each report is built. Its item lists are empty.
     report: Report,
     statuses: Statuses,
-    /// The statuses that the daemon saved before it restarted. During startup, the saved status of
-    /// a local process, such as an announcer, is reported until that process sends a new one.
+    /// The statuses that the daemon saved before it restarted. During startup, the hooks and
+    /// services listed here are reported as "unknown" until they send a new status.
     earlier: Items,
     /// When and why this member last refused another host's report.
     refusal: Option<(Instant, String)>,

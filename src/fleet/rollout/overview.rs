@@ -156,8 +156,8 @@ pub(crate) struct ListedHost {
     /// Whether an operator has drained the host.
     #[serde(default)]
     pub(crate) is_drained: bool,
-    /// Whether the host's last request used the old format, which omits the hook's settings. Hosts
-    /// that run release 0.2.0 use that format, and so does every request below cluster version 5.
+    /// Whether the host's last rollout request omitted the hook's settings. That happens if the
+    /// host runs release 0.2.0, or if the request was made below cluster version 5.
     #[serde(default)]
     pub(crate) lacks_rule: bool,
     #[serde(default)]
@@ -235,8 +235,8 @@ impl ListedHalt {
 }
 
 impl ListedHost {
-    /// Returns whether the host's hook is on hold, because the cluster was replaced by one that
-    /// lacks the hook's keys. The hook keeps its existing files in the meantime.
+    /// Returns whether the host's hook has paused itself. A hook does so if its cluster is replaced
+    /// by one that lacks the hook's keys. It keeps its existing files in the meantime.
     pub(crate) fn is_held(&self) -> bool {
         self.state == View::NONE
     }

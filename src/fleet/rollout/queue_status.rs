@@ -47,10 +47,11 @@ pub(crate) struct HookFacts {
     /// The hook's `services` setting. `None` means that the hook affects every service on its host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) affected: Option<Vec<String>>,
-    /// Whether `verify` was already failing before the change, or `None` if unknown.
+    /// Whether `verify` was already failing before the change. The leader uses this to avoid
+    /// blaming the change for an existing fault.
     ///
-    /// The hook runs `verify` before a change only if some service on the host is already down. The
-    /// result shows whether the hook manages that service. See [`TurnTerms::is_degraded`].
+    /// `None` if unknown. The hook runs `verify` before a change only if some service on the host
+    /// is already down (see [`TurnTerms::is_degraded`]).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) was_failing: Option<bool>,
 }
@@ -116,8 +117,8 @@ pub(crate) enum QueuePlace {
     Ready,
 }
 
-/// The status of one hook or reboot in the queue for turns. The host receives this status in a
-/// response or through a watch.
+/// The status of one hook or reboot in the queue for turns. The host receives it in the response to
+/// a rollout or reboot request, or by long-polling the queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct QueueStatus {
@@ -144,7 +145,8 @@ pub(crate) struct QueueStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) terms: Option<TurnTerms>,
     /// The digest of the last key values that all hosts applied successfully. A rollback restores
-    /// the files rendered from those values. Watch responses omit this field.
+    /// the files rendered from those values. Long-poll responses omit the digest, because any
+    /// caller may poll, even without permission to read the keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) proven: Option<String>,
     /// Whether a service went down after the host applied its change. `None` below cluster version
@@ -268,8 +270,9 @@ pub(crate) struct RolloutQuery {
 }
 
 impl StepTrust {
-    /// Returns whether the sender is trusted, because it is authenticated or access control is off.
-    /// An untrusted sender can delay only the hosts in its own rollout.
+    /// Returns whether the sender of a rollout request is trusted. It is if it has authenticated,
+    /// or if access control is off. An untrusted sender can delay only the hosts in its own
+    /// rollout.
     pub(crate) fn is_trusted(self) -> bool {
         self != Self::Unproven
     }

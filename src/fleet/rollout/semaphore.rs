@@ -61,8 +61,8 @@ impl Semaphore {
         self.holders.as_deref().unwrap_or_default()
     }
 
-    /// Returns the number of free slots. After a manual edit, `free` may differ from `max` minus
-    /// the number of holders, so this returns the lower of the two.
+    /// Returns the number of free slots: the lower of `free` and `max` minus the number of holders.
+    /// The two can differ if someone has edited the stored semaphore by hand.
     pub(crate) fn available(&self) -> i64 {
         self.free.min(self.max.saturating_sub(self.count())).max(0)
     }

@@ -170,9 +170,10 @@ fn check_options(launch: &Launch, forecast: &mut Forecast) -> (Option<MemberConf
     (None, false)
 }
 
-/// Returns a configuration whose data directory is the one that the dry run should check. If etcd
-/// is running (`launch.process`), that is etcd's directory, because it holds the data to take over.
-/// This applies even if `config` names another directory.
+/// Returns `config` with the data directory that the dry run should check.
+///
+/// If an upstream etcd is running (`launch.process`), its data is what oxetcd must take over. That
+/// etcd's directory then replaces the one in `config`.
 fn choose_data(
     config: Option<MemberConfig>,
     is_whole: bool,

@@ -43,8 +43,8 @@ use crate::wal::{ENROLMENT_FILE, RealDisk, load_enrolment, save_enrolment};
 const INTERVAL: Duration = Duration::from_secs(15);
 
 /// The interval at which a worker confirms its enrolment with a member older than 0.4.0. It is
-/// shorter than `INTERVAL`, because the worker then relies on these requests to learn of CA
-/// changes. Newer members also signal CA changes in their responses to ordinary polls.
+/// shorter than `INTERVAL`, because such a member reports CA changes only in response to these
+/// confirmations. Newer members also report them in response to ordinary polls.
 const OLD_MEMBER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The retry interval for confirming a worker's enrolment, while the members refuse the worker or
@@ -329,8 +329,9 @@ impl Enrolment {
                 .map_err(io::Error::other)?;
             match connect(address, &pinned).await {
                 Ok(connection) => return self.send(connection, Some(token)).await,
-                // The member may no longer use the CA that the token names. Connect again below,
-                // trusting all known CAs and sending no token.
+                // The TLS handshake has failed, perhaps because the member no longer uses the CA
+                // that the join token names. Connect again below, trusting all known CAs. Do not
+                // send the token then, because it is meant only for a member with that CA.
                 Err(ConnectError::Tls(..)) if cas.len() > 1 => {}
                 Err(error) => return Err(error.into()),
             }
@@ -343,8 +344,8 @@ impl Enrolment {
         self.send(connect(address, &self.tls).await?, None).await
     }
 
-    /// Sends this worker's enrolment request over a dedicated `connection`. A member answers on a
-    /// dedicated connection even if the worker is not enrolled.
+    /// Sends this worker's enrolment request over `connection`, which is not shared with other
+    /// requests. A member answers on an unshared connection even if the worker is not enrolled.
     async fn send(
         &self,
         mut connection: Connection,

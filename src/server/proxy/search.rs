@@ -60,8 +60,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns whether a member of the cluster has responded, but was unhealthy. A healthy member
-    /// would have ended the search.
+    /// Returns whether any member of the cluster has responded so far. Checking `unhealthy` is
+    /// enough, because the search ends as soon as a healthy member responds.
     pub(super) fn has_reached_member(&self) -> bool {
         self.unhealthy.is_some()
     }

@@ -77,10 +77,11 @@ pub(in crate::server) struct Tracker {
     placement: Placement,
     /// The last poll response from the member that currently receives the forwarded requests.
     last: Option<Polled>,
-    /// The start of the `PEERS_INTERVAL` wait that rate-limits polls of the `-peers` addresses. The
-    /// wait restarts whenever `check` finds a healthy member, or allows a poll of those addresses.
+    /// The last time at which `check` found a healthy member, or allowed a poll of the `-peers`
+    /// addresses. The next such poll must wait until `PEERS_INTERVAL` after this time.
     ///
-    /// The wait is skipped until the cluster is first reached, and when all known members are gone.
+    /// This rate limit applies only once the cluster has been reached, and is lifted if all known
+    /// members are gone.
     members_verified: Instant,
     /// The reason why enrolment failed. If set, it is reported as the cause when no member is
     /// usable.
@@ -401,8 +402,8 @@ impl Tracker {
         }
 
         // No known member is healthy, so try the `-peers` addresses next. That opens new
-        // connections, so it is rate-limited (`asks_peers`) as long as a known member is still
-        // running.
+        // connections, so while a known member is still running, do it only when the rate limit
+        // allows (`asks_peers`).
         //
         // Count a member with a stalled connection as running, because polling it through `-peers`
         // would only time out again.

@@ -32,11 +32,11 @@ pub(super) fn to_entries(
     };
 
     // A decision may rely on certain service instances to take over traffic. The store accepts the
-    // Raft log entry only if their keys (`required_announcements`) are still announced.
+    // decision only if their keys (`required_announcements`) are still announced.
     //
-    // Require only the keys that the store finds now, because any other key would make the entry
-    // fail every time. For example, the lookup always fails for a key with invalid UTF-8, which was
-    // altered when it was converted to a string.
+    // Leave out any key that `is_announced` cannot find now, because the store would refuse the
+    // decision on every attempt. For example, a key with invalid UTF-8 is never found, because the
+    // conversion to a string has altered it.
     let mut required_announcements = decision.required_announcements.clone();
     required_announcements.retain(|key| store.is_announced(key));
 
@@ -63,9 +63,9 @@ pub(super) fn to_entries(
     entries
 }
 
-/// Splits `update` into parts that fit in `bytes_max`, and gives the parts consecutive revisions.
-/// `decisive` names the records that must take effect together. They are put last, so that they
-/// share the final part.
+/// Splits an update of the rollout records into parts that fit in `bytes_max`, and gives the parts
+/// consecutive revisions. `decisive` names the records that must take effect together. They are put
+/// last, so that they share the final part.
 fn split(
     mut update: RecordUpdate,
     decisive: &BTreeSet<String>,

@@ -166,8 +166,8 @@ impl LeaderCoordinator {
         }
 
         // Take a fast path if a hook merely repeats its report that it is up to date, because the
-        // normal path examines every host. Lock `current` first, so that the report cannot overtake
-        // an earlier request from the same hook.
+        // normal path examines every host. This must come after `current` is locked above, so that
+        // the report cannot overtake an earlier request from the same hook.
         if let Some(request) = &request
             && let Some(reply) = self.confirm_repetition(request)
         {
@@ -272,10 +272,11 @@ impl LeaderCoordinator {
         current.coordinator.decide(state, &observed, request)
     }
 
-    /// Commits one log entry of a coordinator decision.
+    /// Commits one Raft log entry of a coordinator decision.
     ///
     /// After a timeout, the entry may still be applied. That is safe: applying it raises the
-    /// revision of the records, so any later decision based on the old revision is rejected.
+    /// revision of the rollout records, so the store rejects any later decision that was made
+    /// without knowing of this entry.
     async fn commit(&self, entry: &FleetDecision, author: Option<&Author>) -> Result<(), Refusal> {
         let mut command = encode_decision(entry);
         if let Some(author) = author {

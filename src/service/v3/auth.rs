@@ -277,9 +277,9 @@ impl Service {
 
         if permission.is_some() {
             let store = &self.applied().store;
-            // Refuse a new range that misuses the `${host}` placeholder. Accept a range that the
-            // role already has, so that an operator can always reduce the role's rights by granting
-            // that range again.
+            // Refuse a new range that misuses the `${host}` placeholder. Skip the check if the role
+            // already has the range, so that an operator can always downgrade its permission, for
+            // example from read-write to read.
             let is_new = store.grants().of_role(&role).all(|(old, _)| *old != range);
             if is_new && store.hosts().is_managed {
                 (store.check_range(&range)).map_err(|why| AdminError::Refused(why.to_string()))?;
@@ -306,9 +306,10 @@ impl Service {
     async fn change(&self, change: Change) -> Result<Header, AdminError> {
         let mut result = self.change_access(change.clone()).await;
         if matches!(result, Err(ServiceError::Store(_))) {
-            // The store rejected this change because the access rules changed concurrently, and the
-            // store's error is only a text. Retry to get a typed error, such as "user exists":
-            // `change_access` first validates the change against the new rules.
+            // The access rules changed concurrently, so the store has rejected this change, with a
+            // plain-text error. Retry to get a typed error, such as "user exists". The retry
+            // produces one because `change_access` validates the change against the new rules
+            // before proposing it.
             result = self.change_access(change).await;
         }
 

@@ -19,8 +19,9 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Returns the client URLs of member `id` to show to a v3 client, or an empty list if that member
 /// has not joined.
 ///
-/// A loopback v3 URL is useless to a remote client, so the result depends on where the client runs.
-/// Pass this member's own id as `local` if the client is on this host, and `None` if it is remote.
+/// `local` is the id of the member that serves the request if the client is on the same host, and
+/// `None` if the client is remote. It is used to avoid choosing a loopback v3 URL that the client
+/// cannot reach.
 pub(crate) fn list_client_urls(
     store: &Store,
     id: MemberId,
@@ -34,10 +35,12 @@ pub(crate) fn list_client_urls(
 
 fn choose_client_url<'a>(store: &'a Store, member: &'a Member, local: Option<MemberId>) -> &'a str {
     let is_loopback = |url: &str| Address::parse(url).is_ok_and(|address| address.is_loopback());
-    // Offer a loopback v3 URL only if the client and `member` are both on this host:
+    // A loopback v3 URL works only for a client on the same host as `member`, so require both of
+    // these:
     //
-    // - The client is on this host if `local`, this member's ID, is set.
-    // - `member` is on this host if it is this member, or if its peer URL is a loopback address.
+    // - The client runs on the host that serves this request. `local` is then the serving member's
+    //   ID.
+    // - `member` runs there too: it is the serving member, or has a loopback peer URL.
     let is_on_its_host = local.is_some_and(|id| id == member.id || is_loopback(&member.peer_url));
 
     let v3 = store.v3_url(member.id);
@@ -76,8 +79,8 @@ impl Service {
         }
     }
 
-    /// Writes this member's client URLs, `urls`, to the store whenever the stored ones differ.
-    /// Writes nothing while the cluster version is below 4. Never returns.
+    /// Keeps this member's client URLs in the store equal to `urls`. Never returns. Writes nothing
+    /// until the cluster reaches version 4, the first version that stores these URLs.
     pub(crate) async fn announce_client_urls(self: Arc<Self>, member: MemberId, urls: Vec<String>) {
         let differs = || {
             let store = &self.applied().store;

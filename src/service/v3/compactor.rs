@@ -19,7 +19,7 @@ use crate::store::mvcc::Revision;
 /// The maximum interval between periodic compactions. The interval equals the configured retention
 /// period, up to this limit.
 ///
-/// As in etcd, the compactor samples the current revision ten times per interval.
+/// As in etcd, the compactor records the current v3 revision ten times per interval.
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
 
 /// The minimum interval at which the compactor records the current revision, to learn later which
@@ -27,8 +27,8 @@ const PERIOD_MAX: Duration = Duration::from_secs(3600);
 const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// The interval between compactions when the retention is set as a number of revisions. It is the
-/// same as in etcd. A shorter interval could break clients that use a small retention, and count on
-/// old revisions staying readable for minutes.
+/// same as in etcd, because clients may count on old revisions staying readable for minutes, even
+/// with a small retention.
 const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 
 /// The schedule of automatic compactions. It does no I/O and reads no clock.

@@ -53,8 +53,9 @@ const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
 /// may be removed. If the records expire first, the key stays until the lease ends.
 const RECORD_TTL: Duration = Duration::from_secs(600);
 
-/// The time that a lock or election call waits in the queue before it writes a [`Record::Waiting`]
-/// marker. The delay saves that write for most calls, which reach the head of the queue sooner.
+/// The delay before a queued lock or election request records in the store that it is still waiting
+/// ([`Record::Waiting`]). Most requests reach the head of the queue sooner, and so avoid that
+/// write.
 const RECORD_WAITING_AFTER: Duration = Duration::from_secs(1);
 
 /// The delay between attempts to remove an abandoned call from a lock's or election's queue, while
@@ -185,9 +186,9 @@ impl Queue {
                 .await?;
         }
 
-        // Several lock or election calls may share this key, so remove it once all of them have
-        // been withdrawn. Read the key after recording this call's withdrawal: if two calls
-        // withdraw concurrently, the later one then sees both records.
+        // Read the key again, to remove it if all the lock or election calls that share it have
+        // been withdrawn. This read must come after `record` above, so that the later of two
+        // concurrent withdrawals sees both.
         let Some(Position { own, .. }) = self.locate(&Principal::Root, &last.own).await? else {
             return Ok(());
         };
@@ -213,10 +214,10 @@ impl Queue {
         while let Some(position) = self.locate(&Principal::Root, last).await?
             && position.own.mod_revision == last.mod_revision
         {
-            // Remove the key only if every request that wrote it has left a `Withdrawn` or
-            // `Waiting` marker. Those requests rewrite the key when they take the lock, so an
-            // unchanged key shows that none of them holds it. A writer without a marker, such as a
-            // client library, takes the lock without a write.
+            // Check that an unchanged key really means that nobody holds the lock. A request that
+            // has left a `Withdrawn` or `Waiting` marker cannot take the lock without rewriting the
+            // key. A writer without a marker, such as a client library, can. So remove the key only
+            // if all its writers have left a marker.
             //
             // Keep `are_calls_known` true once it is set, because the markers may expire while the
             // key is still queued.

@@ -52,7 +52,9 @@ impl Store {
     /// Translates a change of a role's v2 permissions to the equivalent changes of its v3 key
     /// ranges. Returns the role's name and those changes, if there are any.
     ///
-    /// Returns `None` without managed TLS, and for the guest and root roles.
+    /// Only managed TLS extends v2 permissions to v3 keys, so returns `None` without it. Also
+    /// returns `None` for the root role, which may already use all keys, and for the guest role,
+    /// because anonymous callers get no v3 access.
     pub(crate) fn find_range_changes<'a>(
         &self,
         change: &'a Change,

@@ -171,8 +171,8 @@ impl Store {
 
     /// Applies a change to the rollout and drain records, without advancing the store index.
     ///
-    /// Returns `Ok` if the change was accepted. No key is written, so the returned `Event` or
-    /// `Error` is only a placeholder.
+    /// Returns `Ok` if the change was accepted, and `Err` if not. The `Event` or `Error` inside is
+    /// only a placeholder, because no key is written.
     pub(super) fn apply_record_change(&mut self, change: &Change) -> Result<Event, Error> {
         if let Ok((records, verdict)) = self.try_record_change(change) {
             self.records = FleetRecords::Legacy(records);

@@ -20,9 +20,9 @@ impl AuditLog {
             let head = hash::bytes(&encode_head(self));
             let records = hash::numbers([head, keys, administration, routine]);
 
-            // Leave `proofs` out of the hash while it is empty, so that the hash stays the same as
-            // at cluster version 5, which lacks the field. `proofs` records which values have an
-            // authenticated author.
+            // `proofs` records which values have an authenticated author. Leave it out of the hash
+            // while it is empty. At cluster version 5 it is always empty, so that version's hash is
+            // unaffected.
             match self.proofs.each_ref().map(Proofs::hash) {
                 [None, None] => records,
                 [v2, v3] => hash::numbers([records, v2.unwrap_or(0), v3.unwrap_or(0)]),
@@ -30,8 +30,12 @@ impl AuditLog {
         })
     }
 
-    /// Encodes the audit log for a snapshot, in this order: the head (omitted if the log is
-    /// unused), the audit records, the v2 proofs and the v3 proofs.
+    /// Encodes the audit log for a snapshot, in this order:
+    ///
+    /// 1. The header, unless the log is unused.
+    /// 2. The audit records.
+    /// 3. The keys whose values have an authenticated author (`proofs`), first for v2 and then for
+    ///    v3.
     pub(in crate::store) fn to_image(&self) -> Vec<Bytes> {
         let head = self.is_used().then(|| encode_head(self));
         let records = self.list_after(0).into_iter();

@@ -20,8 +20,8 @@ use crate::store::{CommandId, Store};
 /// Maximum number of records kept per [`RecordClass`].
 pub(super) const RECORDS_MAX: usize = 10_000;
 
-/// Maximum number of prefixes that the history tracks in each keyspace. Also limits
-/// `KnownPrefixes::owners`, which records the keys file that manages each prefix.
+/// The maximum number of key prefixes, per keyspace, whose changes the audit log records. Also
+/// limits `KnownPrefixes::owners`, which records the keys file that manages each prefix.
 pub(super) const PREFIXES_MAX: usize = 4096;
 
 /// Number of recent commands whose results are kept, so that a retried command is not applied
@@ -177,8 +177,9 @@ impl KnownPrefixes {
         (modified <= owner.index).then_some(owner.file.as_str())
     }
 
-    /// Records that the keys file `owner` manages the keys below `prefixes`. Owners are remembered
-    /// for at most [`PREFIXES_MAX`] prefixes, and the oldest are dropped first.
+    /// Records that `owner`, a file given to `etcdctl apply`, manages the keys below `prefixes`.
+    /// Owners are remembered for at most [`PREFIXES_MAX`] prefixes, and the oldest are dropped
+    /// first.
     pub(super) fn set_owner(&mut self, prefixes: &[String], owner: &PrefixOwner) {
         for prefix in prefixes {
             self.remove_owners(prefix);

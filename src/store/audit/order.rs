@@ -118,11 +118,11 @@ impl Store {
         self.audit.keep_result(command.token, result);
     }
 
-    /// Applies the key changes that `record` lists. First saves two facts in `record`:
+    /// Applies the key changes that `record` lists. First sets two fields of `record`:
     ///
-    /// - The index or revision just before the change.
-    /// - Which of the old values were written by an authenticated user, so that an undo can restore
-    ///   that status.
+    /// - `since`: the v2 index or v3 revision just before the change.
+    /// - `proven_before`: the keys whose old value has an authenticated author, which hosts require
+    ///   for hook definitions. An undo restores that status along with the value.
     pub(super) fn write_keys(
         &mut self,
         record: &mut AuditRecord,

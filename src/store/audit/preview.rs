@@ -117,9 +117,10 @@ impl Store {
                 }
 
                 if record.undoes.is_some() {
-                    // An undo only restores an earlier value, so keep searching for the older
-                    // record that wrote the value. That record may not be found. As a fallback,
-                    // attribute the key to the `etcdctl apply` file that owns the key's prefix.
+                    // An undo only restores an earlier value, so leave `key` in `unresolved` until
+                    // the loop reaches the record that first wrote the value. In case that record
+                    // is not found, provisionally attribute `key` to the `etcdctl apply` file that
+                    // owns its prefix.
                     let file = known.find_file(&key.to_text(), 0);
                     owners.extend(file.map(|file| (key.clone(), file.to_owned())));
                 } else {

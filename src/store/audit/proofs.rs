@@ -77,8 +77,9 @@ impl Proofs {
 }
 
 impl Store {
-    /// Returns whether the version `stored` of `key` is known to have been written by an
-    /// authenticated author. Always returns false for a version with a TTL or a lease.
+    /// Returns whether the version `stored` of `key` is known to have an authenticated author.
+    /// Always returns false for a version with a TTL or a lease, because the audit log does not
+    /// track those.
     pub(super) fn is_proven(&self, api: Api, key: &[u8], stored: &StoredKey) -> bool {
         let proven = self.audit.proofs[api as usize].versions.get(key);
         !stored.is_temporary && proven == Some(&stored.modified)
@@ -167,9 +168,9 @@ impl Store {
         proven_before
     }
 
-    /// Removes stale entries from `audit.proofs`, the set of keys whose value has an authenticated
-    /// author. An entry is stale once its key is overwritten or deleted. Checks only the keys
-    /// outside the prefixes that the audit log tracks.
+    /// Removes the entries of overwritten or deleted keys from `audit.proofs`, the set of keys
+    /// whose value has an authenticated author. Skips the keys that the audit log tracks, because
+    /// their entries are updated with each write.
     pub(super) fn drop_stale_proofs(&mut self, api: Api) {
         let proofs = self.audit.proofs[api as usize].clone();
 

@@ -17,7 +17,7 @@ pub(super) enum RecordClass {
     Keys,
     Administration,
     /// Administrative actions that do not require root: enrolments, reboots, and an `apply` that
-    /// makes the history track a new prefix.
+    /// makes the audit log start recording the changes below a new prefix.
     Routine,
 }
 
@@ -46,8 +46,9 @@ pub(super) struct AuditRecord {
     pub(super) since: Option<u64>,
     /// The principal whose permissions are used to undo the change automatically if its rollout fails.
     pub(super) undo_as: Option<Principal>,
-    /// The keys whose previous values had an authenticated author. An undo restores that status
-    /// along with each value. Hosts require it before they run a hook that is defined in a key.
+    /// The keys whose previous values were written by an authenticated user. After an undo, only
+    /// these restored values can count as authenticated. This matters for a key that defines a
+    /// hook, because hosts run only authenticated definitions.
     pub(super) proven_before: BTreeSet<ByteString>,
 }
 

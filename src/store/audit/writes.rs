@@ -30,9 +30,9 @@ impl Store {
         // Check whether `path` is inside a prefix that the audit log tracks, or is an ancestor of
         // such a prefix.
         //
-        // The ancestor test compares bytes, so it wrongly treats `/a` as an ancestor of `/ab`. That
-        // is harmless: the write's Raft entry then merely carries an author that the audit log does
-        // not need.
+        // The ancestor test compares bytes, so it wrongly treats `/a` as an ancestor of `/ab`. A
+        // false positive is harmless: it only adds the writer's identity to the Raft entry, for an
+        // audit record that turns out to be unnecessary.
         let overlaps = |path: &Path| {
             let key = path.text().as_bytes();
             is_within(path)
@@ -60,15 +60,15 @@ impl Store {
         match command.path() {
             Some(path) if reaches_below => overlaps(path),
             Some(path) => is_within(path),
-            // Assume that `Expire` may change tracked keys. Keys with a TTL are not tracked, but an
-            // expiring directory also removes the permanent keys inside it.
+            // Assume that `Expire` may change keys that the audit log tracks. The audit log ignores
+            // keys with a TTL, but an expiring directory also removes the permanent keys inside it.
             None => matches!(command, Command::Expire),
         }
     }
 
-    /// Returns whether a v3 operation may change a key that the history tracks. The history ignores
-    /// leased keys, so a key counts only if it exists without a lease before or after the
-    /// operation.
+    /// Returns whether a v3 operation may change a key whose changes the audit log records. That
+    /// log ignores leased keys, so a key counts only if it exists without a lease before or after
+    /// the operation.
     #[inline]
     pub(crate) fn is_tracked_operation(&self, operation: &Operation) -> bool {
         !self.audit.tracked(Api::V3).is_empty()

@@ -34,8 +34,9 @@ pub(super) struct Block<T> {
 impl<T> Blocks<T> {
     /// Adds `revision`, which has `count` key changes, to the end of the history.
     pub(super) fn add(&mut self, revision: i64, count: usize) {
-        // Give a revision with many changes its own block. A watch scans changes one by one until
-        // it reaches the start of a block, and can use a binary search only from there.
+        // Give a revision with many changes its own block, so that watches can use a binary search
+        // on it. A watch that starts in the middle of a block must scan the rest of that block
+        // change by change.
         if count >= BLOCK_CHANGES {
             self.close(revision - 1);
         }

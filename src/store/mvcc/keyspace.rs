@@ -290,9 +290,9 @@ impl Keyspace {
         self.swept >= revision
     }
 
-    /// Returns how many calls of [`Keyspace::sweep`] are needed to keep pace with the changes after
-    /// `revision`, rounded down. Each call frees the compacted key versions of about
-    /// `SWEEP_CHANGES` changes.
+    /// Returns the number of key changes after `revision`, divided by `SWEEP_CHANGES`. That is
+    /// about how many calls of [`Keyspace::sweep`] it takes to free as many old key versions as
+    /// those changes wrote.
     pub(crate) fn count_sweep_steps(&self, revision: Revision) -> usize {
         let later = self.changes.range(revision + 1..);
         later.map(|(_, changes)| changes.len()).sum::<usize>() / SWEEP_CHANGES

@@ -16,8 +16,8 @@ const SCAN_CHANGES: usize = 1000;
 /// Soft limit on the bytes of events in one watch response. The response ends at the next revision boundary.
 const RESPONSE_BYTES: usize = 256 << 10;
 
-/// The cost of one binary search for a watch's keys in a block of history. A scan is limited to
-/// `SCAN_CHANGES` changes, and each search counts as this many, plus the changes that it finds.
+/// The fixed cost of one binary search in a block of history, expressed as a number of examined
+/// changes. It counts towards the limit `SCAN_CHANGES`, as do the changes that the search finds.
 const SEARCH_CHANGES: usize = 20;
 
 /// The parameters with which a client creates a v3 watch, corresponding to etcd's

@@ -18,9 +18,9 @@ const RETAINED_FOR: Duration = Duration::from_secs(5);
 /// retained for stalled streams.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// The factor that limits linear search when a batch of changes is matched against the watches.
-/// After `TESTS_MAX * (watches + changes so far)` comparisons, the remaining changes are sorted and
-/// matched by binary search.
+/// The average number of comparisons allowed per watch and per change, while a batch of changes is
+/// matched against the watches by linear search. Once this budget is used up, the remaining changes
+/// are sorted and matched by binary search.
 const TESTS_MAX: usize = 8;
 
 /// The id of a watch within its stream.
@@ -96,11 +96,12 @@ impl WatchIndex {
         }
     }
 
-    /// Keeps a copy of the keyspace `latest` before its compacted changes are freed, so that watch
-    /// streams can still deliver them. A lagging member may apply a change and its compaction in
-    /// one batch, before any stream has read the change.
+    /// Saves a copy of the keyspace `latest` before its compacted changes are freed, so that watch
+    /// streams can still deliver those changes. This is needed because a lagging member may apply a
+    /// change and its compaction in one batch, before any stream has read the change.
     ///
-    /// A stream does not get the copy if its client has left a response unread for `STALLED_AFTER`.
+    /// The copy is not offered to a stalled stream, whose client has left a response unread for
+    /// `STALLED_AFTER`.
     pub(crate) fn retain_before_sweep(&self, latest: &Keyspace) {
         if latest.is_swept_to(latest.compacted) {
             return;
@@ -131,9 +132,9 @@ impl WatchIndex {
     /// Returns the expired snapshots for the caller to drop, because freeing them can be slow.
     pub(crate) fn tick(&self, now: Duration) -> Vec<Arc<Keyspace>> {
         let mut index = self.lock();
-        // Measure the age of the `retained` snapshots at the previous tick instead of at `now`.
-        // After a long pause of this process, lagging watches then get one more tick to read
-        // compacted changes from those snapshots.
+        // Expire only the `retained` snapshots that were already too old at the previous tick. If
+        // this process was paused for a long time, lagging watches then get one more tick to read
+        // from those snapshots.
         let before = std::mem::replace(&mut index.now, now);
         let expired = (index.retained).extract_if(.., |(_, since)| before >= *since + RETAINED_FOR);
         expired.map(|(keyspace, _)| keyspace).collect()
@@ -205,11 +206,12 @@ impl Index {
             }
         }
 
-        // The loop above stops early if overlapping ranges cause too many comparisons. Sort any
-        // remaining changes by key, and do one binary search per range.
+        // The loop above stops early if overlapping watch ranges cause too many comparisons. Handle
+        // the remaining changes more cheaply: sort them by key, and do one binary search per range.
         //
-        // Mark each matching watch with the earliest remaining revision. That may precede the
-        // watch's first event, which is harmless because each watch filters the changes itself.
+        // That search does not find a range's earliest change, so make each matching watch read
+        // from the earliest remaining revision. Starting too early is harmless, because a watch
+        // skips the changes outside its range.
         let mut rest: Vec<_> = changes.collect();
         if let Some(revision) = rest.first().map(|change| change.mod_revision) {
             rest.sort_by(|left, right| left.key.cmp(&right.key));

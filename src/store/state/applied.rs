@@ -35,9 +35,9 @@ impl Applied {
             return insert(runs, id.sequence);
         }
 
-        // This is the member's first command. Also mark sequence number 0, which no command uses,
-        // as applied. `restore` accepts a member's saved ranges only if the first range starts at
-        // 0.
+        // This is the member's first command. Start its ranges of applied sequence numbers with the
+        // unused number 0, because `restore` rejects a snapshot whose first range starts anywhere
+        // else.
         let mut runs = Runs::unit(0, 0);
         let new = insert(&mut runs, id.sequence);
         self.remember(id.member, runs);

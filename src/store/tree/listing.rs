@@ -29,8 +29,8 @@ pub struct Listing {
     /// The node's children, sorted by name. Hidden children, whose names start with `_`, are
     /// included only on request.
     ///
-    /// The list is empty for a file. In a non-recursive listing, it is also empty for each
-    /// subdirectory.
+    /// Empty if the node is not a directory. A non-recursive listing fills this field only at the
+    /// top level.
     pub nodes: Vec<Listing>,
 }
 

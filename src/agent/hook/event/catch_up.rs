@@ -31,15 +31,16 @@ const ATTEMPTS_MAX: usize = 6;
 /// The keys and events that an event hook reads to find the changes that its watch has missed.
 pub(super) struct CatchUp {
     pub(super) listing: Listing,
-    /// The missed v2 events that the member's history still holds, up to the index of `listing`.
-    /// Older changes are inferred from `listing`. That inference skips the keys in these events, so
-    /// that no change is reported twice.
+    /// The v2 events that the watch has missed and that are still in the member's history, up to
+    /// the index of `listing`. Their keys are skipped when the hook infers older changes from
+    /// `listing`, so that no change is reported twice.
     pub(super) events: Vec<Item>,
-    /// Whether `listing.exempt`, the set of keys to skip, is known to be complete. Used only in v3.
+    /// Whether `listing.exempt` (the keys to skip) is known to include every key for which the hook
+    /// has already handled a change newer than `listing`. Used only in v3, where `listing` can be
+    /// from a past revision.
     ///
-    /// The hook may have already handled changes that are newer than `listing`, and should skip
-    /// their keys. If the set may lack some of those keys, the hook repeats the newer changes, so
-    /// that its command sees the newest values last.
+    /// If false, the hook's command may run with an outdated value from `listing`. The hook then
+    /// repeats the newer changes, so that the command sees the newest values last.
     pub(super) exempts_ahead: bool,
 }
 
@@ -87,13 +88,13 @@ pub(super) async fn read(
                             listing.exempt.extend(keys?);
                             exempts_ahead = true;
                         }
-                        // `read_keys_ahead` times out if an event that it waits for is no longer
-                        // readable. Fall back to `ledger`, which records the last revision that the
-                        // hook has handled for each key.
+                        // `read_keys_ahead` has timed out, which happens if an event that it waits
+                        // for is no longer readable. Use `ledger` instead to find the keys for
+                        // which the hook has already handled a change newer than the listing.
                         //
-                        // If that revision is newer than the listing, add the key to
-                        // `listing.exempt`, so that the hook's command never runs with the key's
-                        // older value. The command may still be repeated for the newer change.
+                        // Skip those keys (`listing.exempt`), so that the hook's command never runs
+                        // with their older values. The command may still be repeated for the newer
+                        // changes.
                         Err(_) => {
                             let known = ledger.known().iter();
                             let later = known.filter(|(_, version)| version.index > revision);
@@ -174,12 +175,12 @@ pub(super) async fn audit(
         return Ok(listing);
     }
 
-    // `pending` holds the keys that were deleted since the hook last saw them. If a key was deleted
-    // after index `handled`, the watch may still deliver that event. Find those keys in the
-    // history, and add them to `listing.exempt`, so that their deletion is not reported as missed.
+    // `pending` holds the keys that were deleted since the hook last saw them. The watch may still
+    // deliver the deletions after index `handled`, so those must not be reported as missed. Look
+    // them up in the member's history, and add their keys to `listing.exempt`.
     //
-    // If the history is unreadable, add all of `pending`. That is safe, because the watch then
-    // fails too, and the hook rereads all keys.
+    // If the history is unreadable, exempt all of `pending`. No deletion is lost that way, because
+    // the watch then fails too, which makes the hook reread all keys.
     if subject.api == Api::V3 {
         if let Ok(range) = v3::read(client, subject, handled).await
             && range.coverage == listing.coverage

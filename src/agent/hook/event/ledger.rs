@@ -29,8 +29,8 @@ pub(crate) type KnownKeys = BTreeMap<String, Version>;
 /// A version of a key, identified by its modification index and value digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Version {
-    /// The key's modification index. It is 0 if the cluster has been replaced, and this version is
-    /// known only from the old cluster.
+    /// The key's modification index. It is reset to 0 if the hook's cluster is replaced, unless the
+    /// key is unchanged in the new cluster.
     pub(crate) index: u64,
     /// The digest of the key's value. `None` for a directory, and in state files of earlier releases.
     pub(crate) digest: Option<u64>,
@@ -362,7 +362,8 @@ impl Ledger {
     }
 
     /// Advances `handled`, the index up to which every change is handled, to just before the first
-    /// pending change. Then drops the entries of `above` and `places` that this index now covers.
+    /// pending change. `above` and `places` list the handled changes beyond that index, so their
+    /// entries up to the new index are dropped.
     fn advance(&mut self) {
         let first_open = self.open.keys().next();
         self.handled = match first_open {

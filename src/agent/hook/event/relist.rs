@@ -63,8 +63,9 @@ impl Listed {
     /// Returns whether the node still matches `known`, the version that the hook last handled.
     fn is_handled(&self, known: Version) -> bool {
         if self.node.dir {
-            // Accept a recorded index that is newer than the directory's own. A directory that was
-            // first noticed through a child's removal is recorded with the index of that removal.
+            // Use `<=`, because `known.index` can exceed the directory's own index. If the hook
+            // first learned of the directory when a child was removed, it has recorded the index of
+            // that removal.
             return self.node.modified_index <= known.index;
         }
         known == self.version() || known == self.node.modified_index.into()
@@ -177,9 +178,9 @@ impl Listing {
                 .any(|(end, _)| removed.contains(&key[..end]))
         };
 
-        // Also mark the directories created at or after index `since`, so that they are not
-        // reported as missed changes. They may be absent from `events`, because v2 creates a new
-        // key's parent directories without an event.
+        // Also add the directories created at or after index `since` to `self.exempt`, so that they
+        // are not reported as missed changes. They may be absent from `events`, because v2 creates
+        // a new key's parent directories without an event.
         let nodes = self.nodes.values().map(|listed| &listed.node);
         let created = nodes.filter(|node| node.dir && node.modified_index >= since);
         self.exempt.extend(created.map(|node| node.key.clone()));
@@ -201,8 +202,8 @@ impl Listing {
     /// need not handle them again. `known` holds the keys' versions in the old store.
     ///
     /// Normally both a key's index and its value digest must match, because equal indices in
-    /// unrelated stores may be a coincidence. After a restore from a backup, the same value at an
-    /// earlier index also counts as unchanged.
+    /// unrelated stores may be a coincidence. A store restored from a backup may hold an earlier
+    /// write of the same value, which also counts as unchanged.
     pub(crate) fn kept(&self, known: &KnownKeys) -> KnownKeys {
         let is_restored = self.index >= RESTORED_INDEX_MIN;
         let kept = self.nodes.iter().filter_map(|(key, listed)| {
@@ -248,9 +249,9 @@ impl Listing {
         let mut items = self.changes(&KnownKeys::new(), Selection::All);
         items.retain(|item| {
             let node = &item.change.event.node;
-            // A TTL refresh raises a key's index, but produces no watch event. So count a key with
-            // a TTL as unchanged if its value is the same, even if its index is higher. If it
-            // counted as changed, the hook would get no event for that key.
+            // Count a key with a TTL as unchanged if its value is the same, even if its index is
+            // higher. A TTL refresh raises the index without a watch event, so if the key were left
+            // out here, the hook's command would not run for it.
             let is_known = |known: &Version| {
                 known.index == node.modified_index
                     || node.ttl.is_some() && known.digest == self.digest(node)

@@ -149,7 +149,8 @@ impl Saver {
         }
     }
 
-    /// Rewrites the whole file synchronously. No background write may be in progress.
+    /// Rewrites the hook's whole state file from `ledger`, and blocks until that is done. Do not
+    /// call this during a background write.
     ///
     /// # Errors
     ///

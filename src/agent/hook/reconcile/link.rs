@@ -83,12 +83,12 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         return Ok((attributes, Some(acl)));
     }
 
-    // Omit the ACL and narrow the mode, because the permissions of the link's target could open the
-    // new file to more users. Either this process cannot give the new file the same owner, or the
-    // new file is outside the private directories (`barriers`) that protect the target.
+    // Copying the permissions of the symlink's target could open the new file to more users, so
+    // omit the ACL and narrow the mode. The risk arises because the new file either cannot get the
+    // same owner, or lies outside the private directories (`barriers`) that protect the target.
     //
-    // If the target has an ACL, give access only to the owner. With an ACL, the mode's group bits
-    // hold the ACL mask, which may allow more than the group itself was granted.
+    // If the target has an ACL, give access only to the owner. The mode's group bits then hold the
+    // ACL mask, which may allow more than the group itself was granted.
     if has_acl {
         attributes.mode &= !(GROUP | OTHERS);
     }

@@ -45,9 +45,9 @@ pub(crate) struct StatePlan {
     /// The plan for the last definition of this hook that succeeded, kept for a rollback. Set only
     /// if the hook is defined in a key, and its definition has changed since that success.
     pub(super) previous: Option<Arc<StatePlan>>,
-    /// Whether this hook was started because the key that defines it changed. A new hook's first
-    /// run can normally skip the rollout queue. In this case it must wait for a turn, because all
-    /// hosts start the hook at once.
+    /// Whether this hook was started because the key that defines it changed. If so, all hosts
+    /// start the hook at once, so its first run must wait for a rollout turn. Other new hooks can
+    /// normally skip that wait.
     pub(in crate::agent::hook) is_from_change: bool,
     /// The watched keys other than `subject`, sorted.
     pub(super) more_keys: Vec<String>,
@@ -376,8 +376,8 @@ impl FilePlan {
         })
     }
 
-    /// Returns one path inside each directory that must exist before the file can be written:
-    /// `dest`, and a placeholder file name inside `check_dir` if that is set.
+    /// Returns the file paths whose parent directories must exist before this file can be written.
+    /// These are `dest` and, if `check_dir` is set, a placeholder path inside `check_dir`.
     pub(super) fn list_places(&self) -> impl Iterator<Item = PathBuf> {
         let checked = self
             .check_dir

@@ -180,9 +180,9 @@ pub(in crate::agent::hook) fn to_progress(plan: &StatePlan) -> HookProgress {
     }
 }
 
-/// Creates the part of the hook's status that tells announcers which key changes the hook has
-/// applied. From it, an announcer learns, for example, that a load balancer has dropped the
-/// withdrawn service.
+/// Creates the part of the hook's status that says which key changes the hook has applied. For
+/// example, an announcer that has withdrawn its service uses this to learn when a load balancer's
+/// hook has dropped the service.
 ///
 /// Returns `None` if announcers do not wait for this hook.
 fn to_follower(plan: &StatePlan) -> Option<FollowerFacts> {
@@ -212,10 +212,10 @@ impl Run {
         let mut probe = self.probe.subscribe();
 
         loop {
-            // Postpone rendering while the hook is applying a change (`own_writes` is `None`),
-            // because the keys may change again before its command ends. A hook with `verify`,
-            // rollback or `rollout` (`is_guarded`) keeps rendering, because newer files can
-            // supersede the change in progress.
+            // While the hook is applying a change (`own_writes` is `None`), render only if the hook
+            // has `verify`, rollback or `rollout` (`is_guarded`). Such a hook can abandon its
+            // change in favor of newer files. Any other hook must first finish its command, and the
+            // keys may change again by then.
             let is_wanted = self.plan.is_guarded() || own_writes.borrow().is_some();
             let is_idle = !is_stopping && self.work.is_empty() && is_wanted;
             if is_idle && self.schedule.begin(Instant::now()) {
@@ -355,12 +355,13 @@ impl Run {
                 self.notify
                     .update(name, |status| status.is_outdated = prepared.is_outdated);
 
-                // Discard `prepared` if it was rendered from an outdated hook definition.
+                // Discard files that were rendered from an outdated hook definition, unless
+                // `prepared.hold` is set.
                 //
-                // Pass it on anyway if `prepared.hold` is set, which means that the cluster was
-                // replaced by one that lacks the hook's keys. The task that applies the files must
-                // see `hold` in order to pause. While paused, that task only restores lost files,
-                // so the outdated rendering does no harm.
+                // `hold` tells the `guard` task, which applies the files, to pause because the
+                // cluster was replaced by one that lacks the hook's keys. That signal must not be
+                // lost. The outdated files do no harm then, because the paused task only restores
+                // lost files.
                 if prepared.is_outdated && prepared.hold.is_none() {
                     self.schedule.succeed();
                     return None;
@@ -492,9 +493,9 @@ impl Run {
     ///   seen by rereading the keys.
     /// - The index is too high, because a restore from backup has lowered the store's index.
     fn correct_confirmation(&mut self, state: &FeedState) {
-        // Render again if the watch has skipped an event, so that the hook reports the event's
-        // index (`overtaken`) as applied. An announcer may be waiting for that report, even if the
-        // announcer's write changed no value.
+        // The watch skips an event if a full read of the keys already included its change. Render
+        // again in that case, so that the hook reports the event's index (`overtaken`) as applied.
+        // An announcer may be waiting for that report, even if its write changed no value.
         let rendered = self.targets.borrow().as_ref().map(|last| last.index);
         if state.overtaken != self.seen.overtaken && rendered < Some(state.overtaken) {
             self.schedule.mark_changed(Instant::now());

@@ -41,8 +41,9 @@ pub(super) struct KeyHooks {
     prefixes: Option<HookPrefixes>,
     fetcher: Option<Fetcher>,
     snapshot: Option<Snapshot>,
-    /// Whether hook definitions have been fetched again since the initial load. If so, any new hook
-    /// comes from a key change, which reaches all hosts at once.
+    /// Whether hook definitions have been fetched again since the initial load. If so, a new hook
+    /// comes from a key change, and starts on all hosts at once. If it sets `rollout`, its first
+    /// run must then wait for a turn (see `StatePlan::is_from_change`).
     pub(super) is_following: bool,
     /// The hook definitions that this host has accepted or rejected.
     selection: Selection,

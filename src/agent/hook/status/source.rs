@@ -19,9 +19,9 @@ pub(crate) fn list_source_problems(source: &HookSource) -> Vec<String> {
 }
 
 impl HookStatus {
-    /// Returns whether loading hook definitions from keys has failed. Only the special `hooks-from`
-    /// status can return true. It is not a failure if a local hook overrides a definition of the
-    /// same name.
+    /// Returns whether this is the status of `hooks-from`, the loader of hook definitions from
+    /// keys, and loading has failed. A definition that is merely overridden by a local hook does
+    /// not count as a failure.
     pub(crate) fn is_failing_source(&self) -> bool {
         self.hooks_from.as_ref().is_some_and(|source| {
             source.fault.is_some()
@@ -75,12 +75,11 @@ impl HookStatus {
         }
     }
 
-    /// Builds the host report's entry for `hooks-from`, the loader that reads hook definitions from
-    /// keys.
+    /// Builds the host report's entry for `hooks-from`, which loads hook definitions from keys.
     ///
-    /// While the loader is active, the entry describes its last result, `source`. If the loader is
-    /// stopped, paused or disconnected, returns the generic hook entry `plain`, which shows that
-    /// state, with `source` attached.
+    /// The entry normally describes `source`, the result of the last load. If the loader is
+    /// stopped, paused or disconnected, the entry must show that state instead. `plain` already
+    /// does, so it is returned with `source` attached.
     pub(super) fn to_source_item(&self, mut source: HookSource, plain: Item) -> Item {
         let condition = self.condition();
         if condition == Condition::NotRunning {

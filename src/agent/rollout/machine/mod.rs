@@ -232,11 +232,11 @@ impl Machine {
             (&old.view.state, &old.view.content, old.is_new)
                 == (&target.view.state, &target.view.content, target.is_new)
         };
-        // If the keys or files to apply (`target`) have changed, allow a new request for a turn at
-        // once.
+        // If the keys or files to apply (`target`) have changed, clear the retry delay (`asking`),
+        // so that the host can request a turn at once.
         //
-        // During a halt, do so even if the values are the same. Someone may have corrected the
-        // failed values, which ends the halt, and then written the old values again.
+        // If the host is waiting because of a halt, clear the delay even if `target` looks
+        // unchanged. The keys may have been changed and then changed back, which ends the halt.
         let is_halted = matches!(self.obstacle, Some((Obstacle::Halted { .. }, _)));
         if self.queue_status.is_some() && (is_halted || !self.target.as_ref().is_some_and(is_same))
         {
@@ -296,8 +296,8 @@ impl Machine {
     /// change may have cut the host off from the cluster, so a rollback may restore the connection.
     /// The change is retried later.
     ///
-    /// Does nothing if the hook sets `rollout`. Such a hook needs its turn to roll back, and an
-    /// operator may have revoked that turn since the crash.
+    /// Does nothing if the hook sets `rollout`. Such a hook may roll back only while it holds a
+    /// turn, and an operator may have revoked that turn since the crash.
     pub(crate) fn undo_interrupted(&mut self) {
         if matches!(&self.progress, Progress::Changing(attempt) if attempt.can_roll_back)
             && self.options.at_once.is_none()
@@ -414,10 +414,11 @@ impl Machine {
         self.decide(now, wake)
     }
 
-    /// Returns whether the retry rules for a hook's first run apply. They apply from cluster
-    /// version 5 on, until the hook has succeeded on this host.
+    /// Returns whether a retry counts as a retry of the hook's first run. Such a retry has its own
+    /// rules. For example, it asks for a new turn instead of resuming the failed one.
     ///
-    /// `queue_status` serves as the version check, because older clusters do not send it.
+    /// True until the hook has succeeded on this host, provided that the cluster version is at
+    /// least 5. Only those clusters send `queue_status`.
     fn may_retry_first_apply(&self) -> bool {
         self.facts.has_never_passed && self.queue_status.is_some()
     }

@@ -23,10 +23,10 @@ impl Machine {
     pub(crate) fn describe(&mut self, facts: HookFacts, now: Instant) {
         if (facts.confirmed, &facts.file) != (self.facts.confirmed, &self.facts.file) {
             self.repeat(now);
-            // The new `facts` reach the cluster only with a request. Cancel the delay before the
-            // next attempt to apply the keys, so that its request is sent at once.
+            // `facts` are sent to the cluster as part of the hook's next rollout request. To send
+            // them at once, cancel the delay before the next attempt to apply the keys.
             //
-            // After a failed change, keep the delay. In that case, `repeat` has already scheduled
+            // That is unnecessary after a failed change, because `repeat` has then scheduled
             // another failure report, which includes `facts`.
             if self.progress.unfinished().is_none() {
                 self.applying.at = None;

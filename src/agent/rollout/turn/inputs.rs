@@ -14,7 +14,7 @@ pub(crate) struct TurnPlan {
     pub(crate) has_verify: bool,
     pub(crate) command_timeout: Duration,
     /// The timeout for `verify` to pass. The same timeout limits the wait for the services to be
-    /// announced again, counted from the end of the `hold` period.
+    /// announced again, counted from the end of the `healthy-for` period (`hold`).
     pub(crate) verify_timeout: Duration,
     /// The time for which `verify` must keep passing.
     pub(crate) hold: Duration,

@@ -42,9 +42,9 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// daemon. It lets announcers, and the hooks that watch their keys, catch up.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The maximum time by which waiting can extend a turn's timeout while the hook's command or
-/// `verify` runs. It also limits how long waiting can delay a rollback. A turn waits during an
-/// outage of the cluster or the local daemon, and for other hooks, such as a load balancer's.
+/// The maximum time for which a turn's timeout can be paused while the hook's command or `verify`
+/// runs. The timeout pauses while the turn waits for the cluster, the local daemon, or another
+/// hook, such as a load balancer's. The same limit applies when these waits delay a rollback.
 ///
 /// A limit is needed because the change itself may have disconnected the host. The turn must then
 /// time out, so that a rollback can reconnect the host.
@@ -52,9 +52,9 @@ const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The time that an announcer normally takes to notice that its service has started.
 ///
-/// If a turn has withdrawn a service, the `healthy-for` countdown runs for at most this long
-/// without the service being announced again. It then pauses until the announcement, because some
-/// faults show only under traffic.
+/// If a service that was withdrawn for the turn is still unannounced after this time, the
+/// `healthy-for` countdown pauses. An unannounced service gets no traffic, and some faults show
+/// only under traffic.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// The maximum wait for a service to be announced again, if a newer change is already waiting to be
@@ -207,8 +207,9 @@ impl Turn {
         self.delay.as_ref()
     }
 
-    /// Returns whether the hook's services must currently stay unannounced. If `verify` never
-    /// passes, this remains true after the turn has ended.
+    /// Returns whether the hook's services must stay unannounced because `verify` has not passed
+    /// yet. Ending the turn does not change the result, so that an unverified service gets no
+    /// traffic.
     pub(crate) fn is_withholding(&self) -> bool {
         self.plan.withholds && !self.has_verified
     }
@@ -340,9 +341,10 @@ impl Turn {
         // Pause the phase's timeout during an outage of the cluster or the local daemon, or while
         // waiting for another hook, such as a load balancer's.
         //
-        // Limit the pause to `EXTENSION_MAX`. The change itself may have disconnected this host,
-        // and the turn must then time out so that it can roll back. The limit does not apply while
-        // the turn is withdrawing services, or announcing the withdrawn services again.
+        // In the phases that test the change (`is_extension`), limit the pause to `EXTENSION_MAX`.
+        // The change itself may have disconnected this host, and the turn must then time out so
+        // that it can roll back. Withdrawing services and announcing them again can pause without a
+        // limit.
         let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
             || self.phase == TurnPhase::Returning && !self.plan.withholds;
         if is_extension && self.clock.waited >= EXTENSION_MAX {

@@ -110,9 +110,9 @@ impl TrackedService {
         let is_stop_requested = self.status.stop == Some(StopRequest::Stop);
 
         match self.status.unit {
-            // Count the exit as a crash, unless a newly started announcer reports a requested stop.
-            // An announcer from before the hook's command would be reporting an earlier stop, not
-            // this exit.
+            // Count the exit as a crash, unless the announcer reports that the stop was requested.
+            // Trust that report only if the announcer started after the hook's command began
+            // (`has_started`), because an older announcer is reporting an earlier stop.
             UnitProgress::Died => !(is_stop_requested && self.has_started),
             // Ignore a failure during a requested stop, because a process may exit with an error when told to stop.
             UnitProgress::Failed => {
@@ -123,9 +123,10 @@ impl TrackedService {
             // because, after a clean exit, systemd forgets that the unit had started.
             UnitProgress::Stopped if self.status.stop == Some(StopRequest::Restart) => true,
             UnitProgress::Starting | UnitProgress::Running => false,
-            // The unit's state is inconclusive, so infer a crash from an unrequested exit of the
-            // announcer. Do so only after `verify` has passed, because an announcer can also
-            // restart while its service is fine.
+            // The unit's state does not show whether the service has crashed. Assume a crash if the
+            // service's announcer has exited without a stop request. Do so only after `verify` has
+            // passed (`Returning`), because an announcer can also restart while its service is
+            // fine.
             UnitProgress::Unknown | UnitProgress::Stopped => {
                 let has_ended =
                     self.has_started && !is_running(&self.status) && self.status.stop.is_none();
@@ -134,8 +135,8 @@ impl TrackedService {
         }
     }
 
-    /// Returns whether the service has died, and no other host has taken it over. Returns false
-    /// during the grace period in which another host may still do so.
+    /// Returns whether the service has died without being taken over by another host. Returns false
+    /// during the grace period in which a takeover may still happen.
     pub(super) fn is_lost(&self, timeout: Duration) -> bool {
         let Some(dead_for) = self.dead_for else {
             return false;

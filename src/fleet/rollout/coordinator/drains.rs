@@ -132,9 +132,9 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     let was_drained = state.has_drain(host, cause);
     let is_drained = drain.reason.is_some();
 
-    // Advance `state.drained` even if this request changes nothing. A drain request is accepted
-    // only if its sender has seen that revision, so this keeps an older, delayed request from
-    // undoing the current request.
+    // A drain request is accepted only if its sender has read the rollout and drain records at
+    // revision `state.drained` or later. Advance that field even if this request changes nothing,
+    // so that an older, delayed request cannot undo this one.
     state.drained = revision;
     state.update_host(host, |record| {
         record.drains.remove(&cause);
@@ -160,12 +160,15 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     }
 
     state.update_host(host, |record| {
-        // `is_released` means that an operator has told the other hosts not to wait for this host
-        // (`rollout release`). Starting or ending a drain normally clears that flag, by replacing
-        // `record.absence`. Keep the flag in two cases:
+        // Record a new absence, which makes the other hosts wait until this host is back in
+        // service.
         //
-        // - The host is finishing a reboot.
-        // - The host is beginning a reboot while drained by an operator.
+        // An operator may have told them not to wait, with `rollout release` (`is_released`). A new
+        // absence would cancel that release, so keep the old absence in two cases:
+        //
+        // - A reboot is finishing. This only ends the downtime that the operator has released.
+        // - A reboot is beginning during an operator's drain. The host is already out of service,
+        //   so the reboot takes nothing more down.
         let is_released = record
             .absence
             .as_ref()

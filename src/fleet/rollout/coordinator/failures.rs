@@ -11,9 +11,9 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 
-/// The maximum time by which a service's failure on an unchanged host may precede its failure on
-/// the changed host, for the two to count as simultaneous. Simultaneous failures suggest a shared
-/// outage rather than a bad change.
+/// The time window for recognizing a shared outage. If a service fails on a host that has applied a
+/// change, failures on unchanged hosts suggest that the change is not the cause. Such a failure is
+/// ignored if it began more than this many seconds earlier.
 const SIMULTANEOUS_SECONDS: u64 = 30;
 
 /// The name of the hook step that waits for the host's services to be announced again.
@@ -31,8 +31,9 @@ pub(super) struct FailureReport<'a> {
 /// The numbers of failing and healthy instances of a service, on hosts that the change has not reached.
 #[derive(Default)]
 pub(super) struct PeerCount {
-    /// The number of failing instances that suggest a shared outage. An instance is not counted if
-    /// it began to fail more than `SIMULTANEOUS_SECONDS` before the changed host's instance did.
+    /// The number of instances that are failing without having the change. They suggest that the
+    /// change did not cause the failure under investigation. An instance does not count if it began
+    /// to fail more than `SIMULTANEOUS_SECONDS` before that failure.
     pub(super) failing: usize,
     pub(super) passing: usize,
 }
@@ -88,8 +89,9 @@ pub(super) fn record_failure(
     }
     report.reason.clone_into(&mut failure.reason);
 
-    // Detect whether a new hook's first run broke a running service on this host. If so, give the
-    // host priority, so that it is repaired before other hosts change.
+    // Detect whether this host is the first whose running service was broken by a new hook: the
+    // hook has failed here, and has succeeded on no other host. Such a host gets priority below, so
+    // that it is repaired before other hosts change.
     let is_first_victim = old.hook.is_new
         && phase == Phase::Failed
         && (old.has_turn() || old.priority == Priority::Canary)
@@ -131,11 +133,11 @@ pub(super) fn record_lost_service(
         return;
     };
 
-    // If the rollout is returning to values that have worked before (`known_good`), blame the first
-    // failure on the host rather than on the values.
+    // If the host has applied values that worked before (`known_good`), blame the first failure on
+    // the host rather than on the values.
     //
-    // Make an exception if the keys have not changed at all (`has_same_values`). The turn must then
-    // have applied a local edit of the hook, so blame that edit.
+    // That rule is for a return to earlier values. If the keys have not changed at all
+    // (`has_same_values`), the host must have applied a local edit of the hook, so blame that edit.
     let has_same_values = rollout
         .known_good
         .first()
@@ -156,9 +158,9 @@ pub(super) fn record_lost_service(
     act_on_blame(rollout, blame, halt);
 }
 
-/// Counts the service's failing and healthy instances on other hosts, skipping those that a change
-/// or a drain may have affected. If the remaining instances fail too, the cause is probably an
-/// unrelated outage, and not a bad change.
+/// Counts the failing and healthy instances of `key`'s service on hosts other than `host`. Skips
+/// instances that a change or a drain may have affected, so any counted failure points to an
+/// unrelated outage instead of a bad change.
 ///
 /// `since` is the Unix time at which the instance on `host` failed. Failures that began well before
 /// that time are not counted.
@@ -232,8 +234,8 @@ fn may_have_harmed(participant: &Participant, peer: &Member<'_>) -> bool {
     let has_failed_turn =
         participant.state.failure().is_some() && participant.set_aside() != Some(SetAside::WasDown);
 
-    // Also suspect the hook if the instance's current failure started after the change began, even
-    // if an earlier failure had the service down before the turn.
+    // An instance that was down before the turn may have recovered and then failed again. So also
+    // suspect the hook if the instance's current failure started after the change began.
     let has_failed_anew = (participant.has_turn() || participant.state.failure().is_some())
         && participant.has_failed_since_change(peer.key, peer.instance);
 
@@ -261,8 +263,9 @@ fn assign_blame(
         // The hook has never succeeded on this host, but the same values work on other hosts, so do
         // not blame the values.
         //
-        // If this host had a working service and is rolling back, continue the rollout without the
-        // host. This keeps the host from retrying forever, and restarting its service each time.
+        // Normally, blame nobody, so that the host retries. But if the host had a working service
+        // and is rolling back, each retry would restart that service. Blame the host in that case,
+        // so that the rollout continues without it.
         let has_live_service = participant
             .state
             .turn()

@@ -218,11 +218,11 @@ impl Rollout {
         self.halt(new);
     }
 
-    /// Halts the rollout because a new hook file probably has a mistake. Called when a hook that
-    /// has never succeeded on its host fails with values that work on other hosts.
+    /// Halts the rollout because a new hook file probably has a mistake. Called when a hook fails
+    /// with key values that work on other hosts, and has never succeeded on its own host.
     ///
     /// The values are not to blame, so the halt blocks only hosts whose hook file may have the same
-    /// mistake: the failed file itself, or a new or edited file that has not run yet.
+    /// mistake. That is the failed file itself, or a new or edited file that has not run yet.
     pub(super) fn halt_first_files(&mut self, halt: Halt) {
         let are_values_halted = self.active_halt().is_some_and(|active| !active.is_of_file);
         if halt.suspect_files.is_empty() || are_values_halted {
@@ -238,9 +238,9 @@ impl Rollout {
     /// Re-evaluates the halt after `host` has successfully applied `view`, a version of the keys.
     /// `before` is the host's previous record.
     ///
-    /// If `view` has the values that caused the halt, this success suggests that the values are not
-    /// at fault. The halt may then end, or be narrowed to the hosts with a suspect hook file. Other
-    /// values leave the halt unchanged.
+    /// Acts only if `view` has the values that caused the halt, because the success then suggests
+    /// that those values are not at fault. The halt may end. If an edit of the hook file is to
+    /// blame instead, the halt may remain for the hosts that have an edited file.
     pub(super) fn reconsider_halt(&mut self, host: &str, before: &Participant, view: &View) {
         let Some(mut halt) = self
             .active_halt()
@@ -341,9 +341,9 @@ impl Rollout {
         }
     }
 
-    /// Looks for a new halt to replace `refuted`, a halt that is ending because its failed host has
-    /// since succeeded. Returns one if the same key values have taken a service down on another
-    /// host.
+    /// Returns a new halt if the key values that caused the halt `refuted` have also taken a
+    /// service down on another host. Called when `refuted` is about to end, because the host that
+    /// failed first has since succeeded.
     fn find_lost_service(&self, refuted: &Halt) -> Option<Halt> {
         // If the host that caused the halt has since succeeded with different rendered files or
         // hook settings, treat those as the fix. Do not halt again, because the other hosts whose

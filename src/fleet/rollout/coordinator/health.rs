@@ -114,8 +114,9 @@ fn note_disruption(state: &mut FleetState, host: &str, key: &str) {
 }
 
 fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
-    // Check whether the coordinator is running for the first time: either the cluster was just
-    // upgraded (`is_migrating`), or the records have never been written (revision 1).
+    // Check whether the coordinator is running for the first time. Either the cluster was just
+    // upgraded (`is_migrating`), or the rollout and drain records have never been written
+    // (`state.revision` is 1).
     let is_first_observation = state.is_migrating || state.revision == 1;
 
     for (host, report) in evidence.observed.hosts {

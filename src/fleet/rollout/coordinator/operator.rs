@@ -147,8 +147,8 @@ pub(super) fn override_wait(
 /// records. That is when it got its turn or, without a turn, when its record last changed. Returns
 /// `None` if it blocks no host.
 ///
-/// `release` leaves the participant unchanged if this revision is newer than the last one that the
-/// operator has seen.
+/// `release` uses this to avoid ending a turn or other delay that began after the operator last
+/// read the records.
 fn find_start_of_delay(participant: &Participant) -> Option<u64> {
     if let Some(turn) = participant.state.turn() {
         return Some(turn.revision);

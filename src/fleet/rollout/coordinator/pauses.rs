@@ -24,9 +24,11 @@ pub(super) fn set_pause(
     Ok(())
 }
 
-/// Updates `Pause::undo` in each paused rollout that watches the keys of `change`. If `change` is
-/// an undo, hosts may normally apply it despite the pause. Any other change clears the field,
-/// because a host that applied an earlier undo would pick up `change` too.
+/// Records which undo, if any, hosts may apply although their rollout is paused (`Pause::undo`).
+/// Affects each paused rollout that watches the keys of `change`.
+///
+/// If `change` is an undo, it normally gets this exemption. Any other change ends an earlier undo's
+/// exemption, because hosts apply the latest keys, and would pick up `change` too.
 pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, change: &KeyChange) {
     let before = state.clone();
 
@@ -75,11 +77,11 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
     }
 }
 
-/// Withdraws a paused rollout's permission to apply an undo (`Pause::undo`), if its keys also have
-/// a change that is missing from the change history.
+/// Keeps a change from slipping through a paused rollout together with an undo.
 ///
-/// Hosts may normally apply an undo despite a pause. Here they would pick up the other change too,
-/// which the pause must hold back.
+/// `Pause::undo` lets hosts apply an undo despite the pause. This function clears it if the watched
+/// keys also have a change that the change history has not recorded, because hosts would apply
+/// both.
 pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
     for (group, rollout) in &state.rollouts.clone() {
         let Some(Pause {

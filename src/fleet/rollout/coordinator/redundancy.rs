@@ -111,12 +111,12 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             {
                 instance.health = Health::TakenOver;
             }
-            // `had_peer` means that another host also ran the service when this instance was taken
-            // down. It turns off failover detection during a turn or a drain, so a stale flag would
-            // hide a real failover.
+            // Clear `had_peer` once the service's other instances are gone from both the rollout
+            // records and the announced keys.
             //
-            // Clear the flag once the other instances are gone, both from the rollout records and
-            // from the announced keys.
+            // The flag means that another host also ran the service when this instance was taken
+            // down. During a turn or a drain, that host's announcement is then not taken as a
+            // failover. A stale flag would thus hide a real failover.
             if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
@@ -139,13 +139,12 @@ pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: 
         for (key, instance) in &mut record.instances {
             if instance.health.is_announced() {
                 // During a failover, the old and the new primary can both be announced briefly, and
-                // must not be mistaken for redundant instances. So ignore other hosts'
-                // announcements if this instance may be a primary that was just demoted. That is so
-                // in two cases:
+                // must not be mistaken for redundant instances. So set `had_peer` to false if this
+                // instance may be the old primary. It may be in two cases:
                 //
-                // - The instance is not passing its health check.
-                // - The instance has been the service's only one so far, and has a health check,
-                //   which could be about to fail.
+                // - It is not passing its health check.
+                // - It has been the service's only instance so far, and has a health check, which
+                //   may not have noticed the demotion yet.
                 let may_be_demoted = !instance.health.is_passing()
                     || instance.has_check && instance.redundancy == Redundancy::Alone;
                 instance.had_peer =
@@ -179,8 +178,8 @@ fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key:
 /// Returns whether `members` contains a service instance that is on a different host than `member`,
 /// and whose health satisfies `is_wanted`.
 ///
-/// An instance known only from an unauthenticated source (`is_unproven`) cannot be the peer of an
-/// authenticated instance.
+/// If `member` is known from an authenticated source, ignores the instances that are not
+/// (`is_unproven`), because they could be forged.
 fn has_peer(member: &Member<'_>, members: &[Member<'_>], is_wanted: fn(Health) -> bool) -> bool {
     members.iter().any(|peer| {
         let may_count = !peer.instance.is_unproven || member.instance.is_unproven;
@@ -274,9 +273,9 @@ fn has_failed_over(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Memb
 /// Returns whether a service instance is expected to come back after the turn or drain that took it
 /// down.
 ///
-/// This requires that another host was already running the service when the instance went down. If
-/// the other host started only afterwards, the service may have failed over to it, and this
-/// instance may stay down.
+/// If it was the service's only instance, the service may fail over to another host, and the
+/// instance may then stay down. So the result is true only if another host was already running the
+/// service too (`had_peer`).
 fn must_return(state: &FleetState, member: &Member<'_>) -> bool {
     let is_absent = state
         .hosts

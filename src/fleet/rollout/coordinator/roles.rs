@@ -1,8 +1,9 @@
 //! Distinguishes the promotion of a replica from the failure of a service.
 //!
-//! A *role* is a service that only one host provides at a time, such as a database's primary. A
-//! host that takes over a role may stop another service, such as its replica. That stop is not a
-//! failure, unless some host has been seen to run both services together.
+//! In this module, a *role* is a service that only one host provides at a time, such as a
+//! database's primary. A host that becomes the primary may stop its replica service on purpose, so
+//! that stop is not a failure. But if a service has been seen running alongside the role on some
+//! host, a promotion does not explain its loss.
 
 use std::time::Duration;
 
@@ -84,10 +85,10 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
                 state.update_hooks(host, Some(group), |participant| {
                     participant.former_roles.remove(key);
                     if let Some(Watch::Observing { keys }) = &mut participant.watch {
-                        // Monitor `key` again, for example because this host has gone from primary
-                        // back to replica. Stop monitoring the services that another host has taken
-                        // over, such as the primary. If this host later regains the primary, that
-                        // then counts as a new promotion.
+                        // The service at `key` is back, for example because this host has gone from
+                        // primary to replica, so monitor it again. Stop monitoring any service that
+                        // another host has taken over, such as the primary. Becoming the primary
+                        // again then counts as a new promotion.
                         keys.retain(|observed| health(observed).is_some_and(Health::is_remembered));
                         keys.push(key.clone());
                     }

@@ -81,10 +81,11 @@ pub(super) fn take_step(
 
 /// Removes a host from a rollout, and removes the rollout if no host is left.
 ///
-/// A halt that the host caused stays in effect, except in two cases:
+/// A halt that the host caused normally stays in effect, to protect the other hosts. It ends in two
+/// cases:
 ///
-/// - The hook had never succeeded on that host.
-/// - The cause was a bad hook file, and no remaining host is waiting to apply that file.
+/// - The hook had never succeeded on the removed host, so the fault may lie with that host.
+/// - The halt blocks a bad hook file, and no remaining host is waiting to apply that file.
 pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
     let Some(rollout) = state.rollouts.get_mut(group) else {
         return;
@@ -184,8 +185,8 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         });
 
     participant.hook = hook;
-    // Record the number of the last reread request that this hook has completed. Commands such as
-    // `etcdctl rollout wait` make these requests, so that hooks reread their hook file and keys.
+    // Commands such as `etcdctl rollout wait` send numbered requests that make hooks reread their
+    // hook file and keys. Record the number of the last request that this hook has completed.
     //
     // `rollout.probe` is the latest number issued. A higher number must date from before a restore
     // from backup, so treat it as 0.
@@ -349,11 +350,11 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     }
 }
 
-/// Returns the availability of the host's services before its turn. If the turn fails, the result
-/// helps to decide whether the change is to blame.
+/// Returns the availability of the host's services before its turn. If the turn fails, this helps
+/// to decide whether the change is to blame.
 ///
-/// If the hook affects no announced service, the host normally counts as up. It counts as down if
-/// it is still broken by an earlier failure that was not blamed on the change.
+/// If the hook affects no announced service, the hook's own state decides. The result is then
+/// `Down` only if the hook is still broken by an earlier failure that was not blamed on the change.
 fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -> Availability {
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
     let has_instance = state
@@ -365,10 +366,9 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
         return Availability::Down;
     }
 
-    // Return `Degraded` if a service failed recently, even if it is up now, because it may be
-    // crash-looping. The hook then runs `verify` before the change, to detect an existing fault.
-    // The coordinator would miss that fault, because it stops monitoring the service during the
-    // turn.
+    // A service that failed recently may be crash-looping, even if it is up now. The coordinator
+    // would not notice, because it stops monitoring the service during the turn. Return `Degraded`,
+    // which makes the hook run `verify` before the change to detect an existing fault.
     let availability = state.availability(host, &participant.hook);
     if availability == Availability::Up && participant.is_losing_service() {
         return Availability::Degraded;
@@ -398,8 +398,8 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();
 
-        // If the hook file was edited during the turn, the turn did not test the edit. So keep the
-        // old `passed_file`, which identifies the last hook file that succeeded.
+        // `pass` has just stored the current hook file's digest in `passed_file`. Undo that if the
+        // file was edited during the turn, because the turn did not test the edit.
         if before.has_edited_file() && before.state.turn().is_some_and(|turn| !turn.is_edit) {
             participant.passed_file.clone_from(&before.passed_file);
         }

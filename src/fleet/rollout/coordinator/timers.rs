@@ -21,11 +21,11 @@ pub(super) enum Timer {
     /// An instance is announced at the same time as another instance of its service.
     Overlapping(String, String),
     /// A host announces a single-host service, such as a database primary, together with a second
-    /// service. If this lasts, the second service is added to `companions`. Losing it during a
-    /// promotion to primary then counts as a failure.
+    /// service. The fields are the host and the keys of the two services, in that order.
     ///
-    /// The fields are the host, the key of the single-host service, and the key of the second
-    /// service.
+    /// If this lasts, it shows that a primary can keep running the second service. Losing that
+    /// service during a later promotion to primary then counts as a failure, rather than as an
+    /// expected stop.
     Companion(String, String, String),
     /// A service stopped after its host applied a change. The cause may be a promotion of the host,
     /// such as from replica to primary.

@@ -24,8 +24,8 @@ const PROMOTION_LIMIT: Duration = Duration::from_secs(5 * 60);
 /// The maximum time that a rollout waits to learn the health of a host that has applied the change.
 const UNCERTAINTY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The interval at which a host retries a failed change while its services are still down. Applies
-/// only to a host that the rollout has skipped, because the failure was not blamed on the change.
+/// The interval at which a skipped host retries a failed change while its services are still down.
+/// A rollout skips a host, instead of halting, if the host's failure is not blamed on the change.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The context for monitoring one host's services in one rollout.
@@ -243,9 +243,9 @@ impl Watched<'_> {
             return None;
         }
 
-        // Rule out a promotion, such as from replica to primary, if the instance `lost` has been
-        // down for longer than `detection_delay`. A promotion that stopped the instance would have
-        // been noticed within that time.
+        // The host seems to be changing roles, such as from replica to primary. Accept that as the
+        // reason why the instance `lost` stopped only if the stop is recent. A role change that
+        // caused the stop would have been noticed within `detection_delay`.
         let detection_delay = longest_check_period(self.report).max(SILENCE);
         if timers.elapsed(self.timer(Timer::Lost)) > detection_delay {
             return None;
@@ -283,9 +283,9 @@ impl Watched<'_> {
 
         let is_up = self.state.availability(self.host, &self.participant.hook) == Availability::Up;
         if is_up && !self.participant.is_broken() {
-            // The service is healthy again, so retry the change at once, unless the values fail
-            // only on this host (`KnownGood`). In that case, retries would restart a working
-            // service over and over.
+            // The service is healthy again, so retry the change at once. Do not retry if the same
+            // values have worked on other hosts (`KnownGood`). If they fail only on this host,
+            // retries would restart a working service over and over.
             return cause != SetAside::KnownGood;
         }
         !self.participant.has_turn()

@@ -70,8 +70,9 @@ impl Halt {
     /// Returns whether `host` may retry the failed values despite this halt. Only the host that
     /// caused the halt may retry, and only in two cases:
     ///
-    /// - Its failed attempt replaced no file.
-    /// - Its rendered files or hook settings ([`View::content`]) have changed since the failure.
+    /// - Its attempt failed before replacing any file, and so did no harm.
+    /// - Its rendered files or hook settings ([`View::content`]) have changed since the failure, so
+    ///   a retry may succeed.
     pub(crate) fn exempts(&self, host: &str, view: &View) -> bool {
         let is_own_failure = self.host == host && view.has_values_of(&self.view);
         let renders_other_files = view.content != self.view.content;

@@ -32,7 +32,7 @@ use crate::api::Api;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct FleetState {
-    /// The revision shared by all rollout and drain records, also called the fleet revision. It
+    /// The version counter of the rollout and drain records, unrelated to the v3 revision. It
     /// starts at 1, and increases with each update.
     #[serde(skip)]
     pub(crate) revision: u64,

@@ -55,8 +55,8 @@ pub(crate) struct Participant {
     /// The value of `began_at` for the host's previous successful change.
     pub(crate) earlier_began_at: u64,
     /// Whether a failed change may have overwritten the files of the host's last successful change
-    /// (`passed`). The flag stays set after a rollback, because the restored files may be older
-    /// than `passed`.
+    /// (`passed`). A rollback does not clear the flag, because it may restore the files of an even
+    /// earlier change.
     pub(crate) has_lost_passed_files: bool,
     /// The store index of the oldest version of the keys that the host could return to, if it rolls
     /// back its latest change.
@@ -568,8 +568,7 @@ impl Participant {
     /// Revokes the host's turn.
     ///
     /// After a restore from backup, a host that has not reported yet (`Unconfirmed`) is assumed to
-    /// hold a turn. Revoking that turn returns the host to the state that the backup recorded,
-    /// except that `Applied` becomes `Waiting`.
+    /// hold a turn. This function revokes such an assumed turn too.
     pub(crate) fn end_turn(&mut self) {
         if let ParticipantState::Changing { turn }
         | ParticipantState::RollingBack { turn, .. }

@@ -35,8 +35,10 @@ pub(crate) struct Rollout {
     pub(crate) recovery_failure: Option<RecoveryFailure>,
     /// The digests of the configurations that have kept a host healthy for the hook's `healthy-for`
     /// period, newest first. Each covers the rendered files and the hook's settings
-    /// ([`View::content`]). A host with a listed digest may skip that period, unless the hook sets
-    /// `healthy-for` explicitly.
+    /// ([`View::content`]).
+    ///
+    /// A host that applies a listed configuration may skip the default period. An explicit
+    /// `healthy-for` setting still applies.
     pub(crate) proven_files: Vec<String>,
     /// The ID of the latest request for hosts to reread their hook files and keys, and to confirm
     /// that they are up to date. The ID is the revision of the rollout records at which the request
@@ -83,11 +85,12 @@ pub(crate) struct Pause {
 /// An undo of a key change, which hosts may apply even though the rollout is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PausedUndo {
-    /// The index that decides which hosts get the undo during the pause: a host must already have
-    /// applied a higher index. Other hosts could pick up paused changes along with the undo.
+    /// The store index that decides which hosts get the undo during the pause: a host must already
+    /// have applied a higher index. Applying the undo also applies all earlier changes, so a host
+    /// that is further behind would pick up changes that the pause must hold back.
     ///
-    /// It is normally the index just before the undone change. If changes between that change and
-    /// the undo are still in effect, it is the index just before the newest of those changes.
+    /// This is the index just before the undone change. If later changes were still in effect at
+    /// the time of the undo, it is the index just before the newest of them.
     pub(crate) applied_after: u64,
     /// The keyspace's index just before the undo.
     pub(crate) since: u64,
@@ -137,11 +140,11 @@ impl Rollout {
         self.succeeded.as_ref().map_or(0, |view| view.index)
     }
 
-    /// Returns the latest version of the keys that was rolled out successfully. A rollback restores
-    /// this version.
+    /// Returns the latest version of the keys that succeeded on all hosts. A rollback restores this
+    /// version.
     ///
-    /// Both `known_good[0]` and `succeeded` record such a version. Takes the newer one, because
-    /// `known_good` lags behind while the rollout is busy with a later change.
+    /// This is the newer of `succeeded` and `known_good[0]`. They can differ, because `known_good`
+    /// lags behind while the rollout is busy with a later change.
     pub(crate) fn find_proven(&self) -> Option<&View> {
         self.known_good
             .first()
@@ -165,8 +168,9 @@ impl Rollout {
             return false;
         };
 
-        // An edit of the hook file is detected by comparing with the host's last success. If that
-        // record is missing, as after `host forget`, assume that the file was edited.
+        // `Participant::is_edit` detects an edited hook file by comparing with the record of the
+        // host's last success. If that record is missing, as after `host forget`, assume that the
+        // file was edited.
         let is_unknown = participant.passed.is_none() && !participant.hook.is_new;
         let may_be_edit = is_unknown || participant.is_edit(view);
         passed.has_values_of(view) && (*is_edit || !may_be_edit)

@@ -325,8 +325,8 @@ fn copy_unknown_fields(stored: &Value, known: &Value, new: &mut Value) {
     else {
         return;
     };
-    // Drop the unknown fields if the object is an enum whose variant (`kind`) has changed, because
-    // those fields belong to the old variant.
+    // Copy nothing if the object is an enum whose variant (`kind`) has changed, because the extra
+    // fields in `stored` belong to the old variant.
     if known.get("kind") != new.get("kind") {
         return;
     }

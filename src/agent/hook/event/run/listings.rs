@@ -65,8 +65,8 @@ impl Run {
             .is_of_another(self.client.cluster_id().as_deref())
     }
 
-    /// Records the cluster ID in the hook's state file, unless the file already has one. The ID
-    /// comes from the cluster's last response.
+    /// Records the cluster ID from the last response in the hook's state file, unless the file
+    /// already has an ID. The hook uses the ID to detect that the cluster was replaced.
     pub(super) fn note_cluster(&mut self) {
         if self.ledger.cluster().is_none() {
             self.ledger = std::mem::take(&mut self.ledger).in_cluster(self.client.cluster_id());

@@ -42,8 +42,8 @@ use crate::fleet::rollout::{Gap, ListedRollout, Phase, View};
 /// The pause between two attempts to write the files.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The interval at which `lock_gate` retries its file lock, while `etcdctl hook write` or a
-/// starting hook holds that lock.
+/// The polling interval for the file lock that keeps a hook from starting while `etcdctl hook
+/// write` works on it. See `lock_gate`.
 const GATE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The reason why a hook's files were not written.
@@ -363,9 +363,9 @@ fn has_usable_files(plan: &StatePlan) -> bool {
     let bytes = fs::read(&plan.state).unwrap_or_default();
     let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
 
-    // After a failed change, accept the last good files even if some output files are missing,
-    // because a rollback deletes the files that the change added. The rollback then restarts the
-    // service, whose `ExecStartPre` may run this code (`etcdctl hook write`). Waiting for the
+    // After a failed change, count the last good files as usable even if some output files are
+    // missing. A rollback deletes the files that the change added, and then restarts the service.
+    // If the service runs `etcdctl hook write` (this code) in `ExecStartPre`, waiting for the
     // deleted files would block that restart.
     let has_failed =
         record.has_rolled_back() || matches!(record.progress, Some(Progress::Failed { .. }));

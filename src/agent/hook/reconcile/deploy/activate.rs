@@ -56,9 +56,9 @@ pub(crate) struct TrialTerms {
     pub(crate) granted: TurnTerms,
     /// The digest of the key values that last succeeded on all hosts of the rollout.
     pub(crate) proven: Option<String>,
-    /// Whether this rollback undoes a failed change, rather than replacing lost files. If so, it
-    /// prefers to restore the files that last succeeded on all hosts, because files that have
-    /// passed only on this host may still fail later.
+    /// Whether this rollback undoes a failed change, rather than replacing lost files. If true, the
+    /// hook prefers to restore the files that last succeeded on all hosts. Files that have passed
+    /// only on this host may still fail later.
     pub(crate) undoes_change: bool,
     /// Whether a rollback skips `verify`, because `verify` is known to fail even with the last good
     /// files.
@@ -120,8 +120,8 @@ impl Activation {
             return;
         }
 
-        // Set `has_newer_files` if a key change has produced different files. The flag can end the
-        // turn early.
+        // Set `has_newer_files` if a key change during this turn has produced different files. The
+        // turn may then end early, so that the newer files can be applied.
         //
         // Ignore rendered files that match the files on disk, as happens when the keys are reverted
         // during a rollback. Setting the flag then would abort the rollback's `verify`.
@@ -257,10 +257,10 @@ impl Attempt {
     ) -> Result<(), ApplyError> {
         if !turn.is_withholding() {
             if !self.record.services.is_empty() {
-                // Write a lease file even though no service is withdrawn, because the file also
-                // tells the announcers that a turn is running. An announcer that is stopped during
-                // a turn tries longer to reach the cluster and remove its key. Ignore an error,
-                // because nothing else depends on this file.
+                // Call `withhold` with no services, because the file that it writes also tells the
+                // announcers that a turn is running. An announcer that is stopped during a turn
+                // tries longer to reach the cluster and remove its key. Ignore an error, because
+                // nothing else depends on this file.
                 let _ = self.withhold(Selection::default());
             }
             return Ok(());

@@ -71,10 +71,11 @@ pub(crate) struct TrialRecovery {
     pub(crate) withheld: Withheld,
 }
 
-/// The services that the hook is keeping unannounced. `lease` maintains the file that tells their
-/// announcers to pause.
+/// The services that the hook is keeping unannounced.
 #[derive(Default)]
 pub(crate) struct Withheld {
+    /// The guard for the local file that tells announcers to keep the services withdrawn. It is
+    /// not an etcd lease. Dropping the guard removes the file.
     pub(crate) lease: Option<Withholding>,
     pub(crate) selection: Selection,
 }
@@ -547,8 +548,9 @@ fn write_new(
     restore_old_files(plan)?;
     plan.create_directories()?;
 
-    // If any template has a `check` command, sync and close the new files without delay. The
-    // command may execute the new file, and a file cannot be executed while it is open for writing.
+    // To save time, a new file may be left open and synced later. Do not allow that if any template
+    // has a `check` command. The command may execute the new file, which fails while the file is
+    // open for writing.
     let has_checks = plan.files.iter().any(|file| file.check.is_some());
     let is_sync_delayed = overlaps_disk_work(plan) && !has_checks;
 

@@ -14,9 +14,9 @@ use crate::agent::hook::reconcile::plan::FilePlan;
 use crate::agent::hook::reconcile::storage::unchecked::UncheckedFiles;
 use crate::agent::hook::shutdown::Stage;
 
-/// The timeout for the lock that hooks share if their `check` commands run the same program, such
-/// as `nginx`. After this time, a hook proceeds without the lock, to avoid a deadlock between
-/// hooks.
+/// The maximum wait for the lock in `lock_service`, which keeps one hook from making a service load
+/// another hook's unchecked files. After this time, a hook proceeds without the lock, to avoid a
+/// deadlock between hooks.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The polling interval while another hook holds a service's lock.

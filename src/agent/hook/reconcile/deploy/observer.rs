@@ -30,8 +30,9 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// the service's announcer changes.
 const UNIT_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A monitor of the affected services and the cluster during one turn. It sends no requests if the
-/// hook affects no services.
+/// A monitor that a hook runs during its turn. It tracks the state of the services that the hook
+/// affects, and whether the cluster is reachable. It sends no requests if the hook affects no
+/// services.
 pub(crate) struct Observer {
     client: Arc<Client>,
     services: Vec<LocalService>,
@@ -184,9 +185,9 @@ impl UnitHistory {
         } else if state.is_stopped() {
             UnitProgress::Stopped
         } else if state.is_starting() || state.has_failed() {
-            // Report a failed unit as `Starting` too. It is not `is_stopped`, so systemd may be
-            // about to restart it. For example, the hook's command may have killed the service on
-            // purpose, relying on `Restart=`.
+            // A failed unit reaches this branch only if it has a queued job or awaits an automatic
+            // restart, so report it as `Starting`. For example, the hook's command may have killed
+            // the service on purpose, relying on `Restart=`.
             UnitProgress::Starting
         } else {
             UnitProgress::Running

@@ -63,9 +63,9 @@ impl TurnProcess {
         self.raise(Stage::Terminating);
     }
 
-    /// Waits up to one `TICK` for the child process to end, and returns its outcome if it does.
-    /// Before waiting, passes the hook's `shutdown` stage on to the child, which may terminate or
-    /// kill the child.
+    /// Waits up to one `TICK` for the child process to end, and returns its outcome if it does. If
+    /// the hook's `shutdown` has reached `Terminating` or `Killing`, the child gets SIGTERM or
+    /// SIGKILL.
     pub(crate) async fn wait(&mut self, shutdown: Stage) -> Option<Outcome> {
         if !self.is_running() {
             sleep(TICK).await;

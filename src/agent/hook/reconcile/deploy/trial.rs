@@ -97,10 +97,8 @@ impl Attempt {
     }
 
     /// Installs the newly rendered files, and runs the hook's command and `verify`. Returns false
-    /// if there was nothing to do.
-    ///
-    /// A hook with `verify`, rollback or `rollout` normally runs its commands even if no file has
-    /// changed.
+    /// if there was nothing to do. For a hook with `verify`, rollback or `rollout`, a call normally
+    /// runs the commands even if the files on disk are already up to date.
     ///
     /// If an error occurs once files may have been replaced, `record.is_command_pending` stays set,
     /// so that the next attempt runs the command.
@@ -215,11 +213,11 @@ impl Attempt {
         }
 
         if self.plan.verify.is_some() {
-            // Run only `verify`. The call of `withdraw` merely begins the turn, because its `true`
-            // argument (`is_resumed`) skips the withdrawal and the command.
+            // Run only `verify`. With `is_resumed` set to `true`, `withdraw` just begins the turn:
+            // no service is withdrawn, and the command is skipped.
             //
-            // Since the service is not restarted, `verify` needs to keep passing only if the hook
-            // sets `healthy-for` explicitly.
+            // `hold` is how long `verify` must keep passing. Default it to zero, because the
+            // service is not restarted.
             let terms = TrialTerms {
                 hold: self.plan.hook.healthy_for.unwrap_or_default(),
                 ..terms.clone()

@@ -7,9 +7,9 @@ use super::apply::{Attempt, Withheld};
 use crate::agent::announce::withhold::{self, Selection, Withholding};
 
 impl Attempt {
-    /// Tells this host's announcers, through a lease file, which services they must not announce.
-    /// Writes the file even if `selection` is empty, because announcers also learn from it that a
-    /// rollout turn is running.
+    /// Writes the file that tells this host's announcers not to announce the services in
+    /// `selection`. The file is written even if `selection` is empty, because it also tells the
+    /// announcers that a rollout turn is running.
     pub(crate) fn withhold(&mut self, selection: Selection) -> io::Result<()> {
         let withheld = &mut self.recovery.withheld;
         match &withheld.lease {
@@ -31,22 +31,23 @@ impl Attempt {
         self.recovery.withheld = Withheld::default();
     }
 
-    /// Allows announcers to announce the services that the hook withdrew for a change.
+    /// Lets announcers announce the services again that the hook withdrew for a change.
     ///
-    /// Does nothing if the services are named in the hook's `services` setting, and the hook's
-    /// command is still pending. This keeps clients away from a service whose files are unverified.
+    /// Services named in the hook's `services` setting must get no traffic while their files are
+    /// unverified. So if such services are withdrawn, does nothing while the hook's command is
+    /// pending.
     pub(crate) fn release_unless_pending(&mut self) {
         if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
             self.release_services();
         }
     }
 
-    /// Takes over or releases any lease file that the hook left behind before it restarted. The
-    /// file tells announcers not to announce the hook's services.
+    /// Takes over or releases the file with which the hook kept its services unannounced before it
+    /// restarted (its *lease file*).
     ///
-    /// Takes the lease over if the hook's command is still pending, and the hook is configured to
-    /// withdraw its services during a change. This keeps clients away from a service whose files
-    /// are unverified.
+    /// If the hook withdraws its services during a change, and its command is still pending, the
+    /// services stay unannounced. This keeps clients away from a service whose files are
+    /// unverified.
     pub(crate) fn inherit_lease(&mut self) {
         if self.plan.withholds() && self.record.is_command_pending {
             let selection = Selection {
@@ -61,8 +62,8 @@ impl Attempt {
         }
     }
 
-    /// Stops renewing the lease file that keeps the services unannounced, but does not delete it.
-    /// After a restart, the hook can take the lease over if it has not expired.
+    /// Stops renewing the file that tells announcers to keep the services withdrawn, but does not
+    /// delete it. If the hook restarts before the file expires, the hook can resume renewing it.
     pub(crate) fn abandon_lease(&mut self) {
         if let Some(lease) = self.recovery.withheld.lease.take() {
             lease.abandon();

@@ -474,9 +474,10 @@ impl Follower {
         }
 
         if subject.api == Api::V3 {
-            // The local copy is up to date if no key was written or deleted since revision
-            // `reached`. `count_if_unwritten` returns `None` after a write, and fewer keys than
-            // `tree.range_keys` after a deletion.
+            // The cached `tree` is current up to revision `reached`. It is also current at
+            // `barrier` if no key was written or deleted in between. After a write,
+            // `count_if_unwritten` returns `None`. After a deletion, it returns less than the
+            // cached number of keys (`range_keys`).
             let count =
                 v3::count_if_unwritten(&self.client, subject, tree.coverage, *reached, barrier);
             return Ok(count.await? == Some(tree.range_keys));

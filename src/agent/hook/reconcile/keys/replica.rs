@@ -83,11 +83,10 @@ impl Replica {
     }
 
     /// Replaces the cached keys with freshly read `trees`, which must include every change received
-    /// so far.
+    /// so far. Buffered watch events are therefore discarded.
     ///
-    /// Discards any buffered watch events, because `trees` already has their changes, and returns
-    /// their highest index. The hook must still report that index as applied. An announcer may have
-    /// made that change, and be waiting for the hook to apply it.
+    /// Returns the highest index of the discarded events. The hook must still report that index as
+    /// applied, because an announcer that caused the event may be waiting for that report.
     pub(crate) fn replace(&mut self, trees: Vec<Tree>) -> Option<u64> {
         for (part, tree) in self.parts.iter_mut().zip(trees) {
             part.reached = tree.index;
@@ -114,12 +113,12 @@ impl Replica {
             Changes::V3(events) => {
                 let revision_of =
                     |event: &Event| to_index(event.kv.as_ref().map_or(0, |kv| kv.mod_revision));
-                // Drop events at or below `part.reached`, because the tree is already up to date at
+                // Drop events up to revision `part.reached`, because the tree is already current at
                 // that revision.
                 //
-                // Such events can arrive because `reached` also advances without the watch, when a
-                // query to the member finds the keys unchanged. If a key was created and deleted
-                // before that query, the watch may deliver both events afterwards.
+                // `reached` can be ahead of the watch, because it also advances when a direct query
+                // finds the keys unchanged. That query cannot see a key that was created and
+                // deleted again, but the watch still delivers both events.
                 events.retain(|event| revision_of(event) > part.reached);
 
                 let due = events.partition_point(|event| revision_of(event) <= limit);
@@ -147,11 +146,11 @@ impl Replica {
         part.reached = part.reached.max(index.min(limit));
     }
 
-    /// Takes a snapshot of the keys at `index`. Every watch must have delivered its events up to
-    /// that index.
+    /// Takes a snapshot of the keys at store index `index`. Every watch must have delivered its
+    /// events up to that index.
     ///
-    /// Later changes were buffered while the watches caught up. Ends that buffering, and returns
-    /// the buffered changes without applying them.
+    /// Returns the later changes, which were buffered to keep them out of the snapshot, and stops
+    /// buffering. Does not apply those changes.
     pub(crate) fn settle(&mut self, index: u64) -> Vec<(usize, Changes)> {
         for part in &mut self.parts {
             part.tree.index = index;

@@ -104,8 +104,9 @@ pub(crate) async fn read_part(
     warnings: &mut Warnings,
 ) -> Result<Tree, ReadError> {
     // Read the keys. The user may lack permission for some of them, so also note which keys this
-    // read covers (`listed`), and which the watch covers (`watched`). In v3, the permissions may
-    // allow a complete read but only a partial watch.
+    // read covers (`listed`), and which the watch covers (`watched`). In v3 the two can differ: if
+    // a key outside the watch's range does not exist yet, the read is complete, but the watch would
+    // miss its creation.
     let (mut tree, listed, watched) = if subject.api == Api::V2 {
         let (index, node, coverage) = listing::read_tree(client, subject, index).await?;
         (Tree::new(&subject.key, index, node), coverage, coverage)
@@ -140,9 +141,9 @@ pub(crate) async fn read_part(
 /// failure, returns the watched key of the tree that could not be updated.
 ///
 /// - By default, replays the events that each tree has missed.
-/// - With `may_compare`, reads the keys again, and advances a tree's index if its keys are
-///   unchanged. This misses a key that was created and deleted between the two reads, so the caller
-///   uses it only after replays have failed.
+/// - With `may_compare`, reads each tree's keys again. If they are unchanged, assumes that the tree
+///   is valid at the newer index too. This check misses a key that existed only between the two
+///   reads, so the caller tries replays first.
 async fn align<'s>(
     client: &Arc<Client>,
     subjects: &'s [Subject],

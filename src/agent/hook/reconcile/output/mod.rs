@@ -108,8 +108,8 @@ pub(crate) struct NewFile {
     pub(super) unsynced: Option<fs::File>,
 }
 
-/// A newly rendered file for the check command to validate. Its temporary name has the same
-/// extension as the destination. The file is removed on drop.
+/// A newly rendered file for the check command to validate. Its temporary name has the
+/// destination's extension, because the command may depend on it. The file is removed on drop.
 pub(super) struct CheckedFile {
     pub(super) path: PathBuf,
     /// The file's path, resolved through the open descriptor in `_directory`. Dropping this field

@@ -191,8 +191,8 @@ async fn try_prepare(
 
 /// Renders templates in the sandbox process, and updates the cache `plan.order_verdicts`.
 ///
-/// That cache records whether sorting mappings by key changes a template's output. Finding that out
-/// takes a second rendering.
+/// A hook that sorts mappings by key warns if the sorting changes a template's output. Finding that
+/// out takes a second rendering, so the answers are cached between jobs.
 async fn run_job(
     plan: &StatePlan,
     mut job: Job,

@@ -167,8 +167,11 @@ pub(crate) fn check_templates(plan: &StatePlan) -> Result<Vec<String>, PrepareEr
     Ok(compile(Task::Check, templates)?)
 }
 
-/// Guesses at type mistakes from the templates' text alone, and returns a note for each. Used when
-/// the hook's keys cannot be read. The hook must already have passed [`check_templates`].
+/// Returns a note for each template condition that tests the result of `get` without converting it.
+/// That is probably a mistake, because even the string "false" is truthy.
+///
+/// Needs only the templates' text, and so is used when the hook's keys cannot be read. The hook
+/// must already have passed [`check_templates`].
 pub(crate) fn guess_type_mistakes(plan: &StatePlan) -> Vec<String> {
     Templates::from_plan(plan)
         .read_each(None)

@@ -46,9 +46,9 @@ impl DriftDetector {
         record: &RenderRecord,
         now: u64,
     ) -> BTreeMap<PathBuf, ForeignChange> {
-        // While `had_attributes` is set, a mode or owner that differs from the hook's settings is
-        // blamed on another program. Clear the flag for each file that the hook has rewritten,
-        // because the hook's own rollback may have restored an older mode.
+        // `had_attributes` means that the file has been seen with its configured mode and owner, so
+        // any later difference is blamed on another program. Clear the flag if the hook has since
+        // rewritten the file, because the hook's own rollback may have restored an older mode.
         for (dest, had_attributes) in &mut self.seen {
             *had_attributes &= self.written.get(dest) == record.files.get(dest);
         }

@@ -83,8 +83,8 @@ impl FileSet {
         set.complete(plan, record)?;
 
         // `set`, the saved copy of the last good files, is stale if a full disk kept it from being
-        // updated. Detect that with `record.files`, which has the digests of the real last good
-        // files. If only the installed files match those digests, use them instead of `set`.
+        // updated. `record.files` has the correct digests. If `set` does not match them but the
+        // installed files do, return the installed files.
         if !record.is_command_pending
             && !set.has_digests(&record.files)
             && let Ok(present) = Self::capture(plan)
@@ -146,9 +146,8 @@ impl FileSet {
         Ok(())
     }
 
-    /// Sets the content that a rollback restores for `file` to the rendered content. The content
-    /// that was read from disk may include another program's edit, which must not become the last
-    /// good version.
+    /// Replaces this set's copy of `file` with the template's output. Called if the copy, which was
+    /// read from disk, contains another program's edit. A rollback must not restore that edit.
     pub(crate) fn set_content(&mut self, file: &Rendered) {
         if let Some(Entry::File { base64, .. }) = self.files.get_mut(&file.dest) {
             *base64 = STANDARD.encode(&file.content);
@@ -183,8 +182,9 @@ impl FileSet {
             .collect()
     }
 
-    /// Records that these files replace `previous` as the last good files, and carries over the
-    /// rollback history. `state` is the digest of the keys from which these files were rendered.
+    /// Records that these files replace `previous` as the last good files. Takes over
+    /// `previous.lineage`, which lets a rollback return to the files that last succeeded on all
+    /// hosts. `state` is the digest of the keys from which the new files were rendered.
     pub(crate) fn follow(&mut self, previous: Self, state: &str) {
         let replaced = previous.to_contents();
         self.lineage = previous.lineage;
@@ -194,14 +194,13 @@ impl FileSet {
         self.lineage.add_state(state);
     }
 
-    /// Discards the older of the two saved sets of rollback files, unless it is still needed. A
-    /// hook saves an older set because its last good files may have succeeded only on this host.
+    /// Discards the older of the hook's two saved sets of files, unless a rollback would restore
+    /// it.
     ///
-    /// The older set is kept only if all these conditions hold:
-    ///
-    /// - It was rendered from `proven`, the version of the keys that succeeded on all hosts.
-    /// - The last good files were not rendered from `proven`.
-    /// - The older set differs from `wanted`, the files about to be applied.
+    /// A rollback prefers the files rendered from `proven`, the version of the keys that succeeded
+    /// on all hosts. So the older set is kept only if it is the sole set rendered from `proven`. It
+    /// must also differ from `wanted`, the files about to be applied, or restoring it would undo
+    /// nothing.
     pub(crate) fn keep_proven(&mut self, proven: Option<&str>, wanted: &BTreeMap<PathBuf, String>) {
         self.lineage.keep_proven(proven);
         if self

@@ -42,11 +42,12 @@ impl Lineage {
         self.values.is_empty()
     }
 
-    /// Records that a change has succeeded on this host, and has replaced the last good files.
-    /// `contents` holds the replaced files.
+    /// Records that a change has succeeded on this host. `contents` holds the previous last good
+    /// files, which the change has replaced.
     ///
-    /// The change may still fail on other hosts, so `contents` is kept in `self.earlier` for a
-    /// rollback. If `self.earlier` already holds older files, those are kept instead.
+    /// The change may still fail on other hosts, so saves `contents` in `self.earlier` for a
+    /// rollback. Does not overwrite files that are already there, because a rollback should return
+    /// to the files that last succeeded on all hosts.
     pub(crate) fn replace_files(&mut self, contents: Contents) {
         let values = std::mem::take(&mut self.values);
         if self.earlier.is_none() && !values.is_empty() {
@@ -64,9 +65,9 @@ impl Lineage {
 
     /// Discards the older set of rendered files (`self.earlier`), unless a rollback may need it.
     ///
-    /// A rollback may return to the key values that last succeeded on all hosts. `state` is the
-    /// digest of those values. The older set is kept if it was rendered from those values, and this
-    /// host's last good files were not.
+    /// A rollback may return to the key values that last succeeded on all hosts, whose digest is
+    /// `state`. So the older set is kept if it is the only saved set that was rendered from those
+    /// values.
     pub(crate) fn keep_proven(&mut self, state: Option<&str>) {
         let is_proven =
             |values: &[String]| state.is_some_and(|state| values.contains(&to_values(state)));
@@ -80,9 +81,9 @@ impl Lineage {
         }
     }
 
-    /// Returns the older set of files that was kept for a rollback, if any. These files preceded
-    /// the hook's last good files. The returned `Lineage` identifies the key values from which they
-    /// were rendered.
+    /// Returns the files that preceded this host's last good files, if they were kept. A rollback
+    /// uses them to return to the version that last succeeded on all hosts. The returned `Lineage`
+    /// identifies the key values from which they were rendered.
     pub(crate) fn into_earlier(self) -> Option<(Self, Contents)> {
         let EarlierFiles { values, contents } = self.earlier?;
         Some((

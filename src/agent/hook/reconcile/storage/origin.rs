@@ -112,9 +112,9 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
     // Normally it waits for all of them, because announcers rewrite their keys one by one, and a
     // load balancer must not get a partial backend list.
     //
-    // Finding just one of those keys is enough in two cases:
+    // In two cases, finding one of those keys is taken to mean that the data is back:
     //
-    // - The key has no TTL or lease, so an operator must have written it.
+    // - The key has no TTL or lease, so it comes from an operator instead of an announcer.
     // - The cluster received all its keys at once, for example from a backup (`is_successor`).
     let suffices = |key: &str| tree.is_permanent(key) || is_successor && tree.find(key).is_some();
 
@@ -123,9 +123,9 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         ..Hold::default()
     };
     let Some(origin) = origin else {
-        // There is no list of keys to wait for, because releases up to 0.2.0 did not record which
-        // keys the hook used. Keep the hook paused (`hold`) until any watched key shows that the
-        // new cluster has the data (see `suffices` above).
+        // The hook would normally wait for the keys that it used before, but releases up to 0.2.0
+        // did not record them (`origin`). Instead, keep the hook paused until the new cluster has
+        // any watched key that passes `suffices`.
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
 

@@ -133,13 +133,14 @@ impl RenderRecord {
         serde_json::from_slice(&std::fs::read(path).unwrap_or_default()).unwrap_or_default()
     }
 
-    /// Updates the record to match the hook's current settings, which may have been edited since
-    /// the record was saved. In particular:
+    /// Updates the record to match the hook's settings, which may have been edited since the record
+    /// was saved. In particular:
     ///
     /// - Selects the state file's format: 2 for a hook with `verify`, rollback or `rollout`, and 1
     ///   for any other hook.
-    /// - Deletes the files saved for a rollback if rollback is off now, or if the record was saved
-    ///   in format 1, and so without rollback.
+    /// - Deletes the files saved for a rollback if rollback is off.
+    /// - Also deletes them if the record has format 1. The hook has then run without rollback, so
+    ///   those files may be stale.
     pub(crate) fn adapt(&mut self, plan: &StatePlan) -> Result<(), StateError> {
         let had_good = plan.good_path().exists();
         if self.format.is_none() || !plan.rolls_back {
@@ -227,9 +228,9 @@ pub(crate) fn request_retry(directory: &Path, name: &str) -> Result<(), RetryErr
     if !record.has_rolled_back() {
         return Err(RetryError::NotRolledBack(name.to_owned()));
     }
-    // A non-empty `view.state` means that the hook uses `rollout`. Refuse a local retry in that
-    // case: the hook's failure has halted the rollout for all hosts, so the retry must go through
-    // the cluster.
+    // Refuse a local retry if the hook uses `rollout`. Its failure has halted the rollout for all
+    // hosts, so the retry must go through the cluster. Only such a hook records a digest of its
+    // keys in `view.state`.
     if matches!(&record.progress, Some(Progress::Undone { view, .. }) if !view.state.is_empty()) {
         return Err(RetryError::Halted(name.to_owned()));
     }
@@ -248,14 +249,14 @@ pub(crate) struct RecordFile {
 }
 
 impl RecordFile {
-    /// Locks and reads the hook's state file, which records what the hook last applied.
+    /// Locks and reads the hook's state file, which records what the hook last applied. Starts a
+    /// fresh record if the file is damaged.
     ///
-    /// - If the file is damaged, starts a fresh record.
-    /// - If the hook now watches a different `key`, also starts a fresh record, but a pending
-    ///   command stays pending.
-    /// - As an exception, a hook that is defined in the cluster keeps its record if the new `key`
-    ///   is in the same keyspace. The record holds the hook's previous definition, which a rollback
-    ///   needs.
+    /// If the hook now watches a different `key`:
+    ///
+    /// - The record is kept if the hook is defined in the cluster, and stays in the same keyspace.
+    ///   A rollback needs the previous definition from the record.
+    /// - Any other hook gets a fresh record, in which a pending command stays pending.
     ///
     /// With a fresh record, the hook detects changes by comparing its rendered files with those on
     /// disk.
@@ -273,10 +274,10 @@ impl RecordFile {
         }
         let mut record: RenderRecord = serde_json::from_value(json).unwrap_or_default();
 
-        // The code below resets the record if the hook now watches a different key. Prevent that
-        // reset if the hook's definition is stored in the cluster, and the new key is in the same
-        // keyspace. A reset would lose `record.hook`, the previous definition, which a rollback
-        // needs.
+        // A change of the hook's watched key normally resets the record (see below). But a hook
+        // that is defined in the cluster needs `record.hook`, its previous definition, for a
+        // rollback. Keep such a hook's record, provided that the old and the new watched key are in
+        // the same keyspace.
         if record.hook.is_some() && record.key.starts_with("v3:") == key.starts_with("v3:") {
             record.key = key.to_owned();
         }

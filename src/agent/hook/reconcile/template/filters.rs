@@ -25,8 +25,9 @@ pub(crate) const DEFINED: &str = "__defined";
 /// The name of an internal template function that works around a MiniJinja bug: a loop's `else`
 /// block runs if the loop hits `break` on its first item.
 ///
-/// The function stores a flag that records such a `break`, and returns the flag's previous value.
-/// The `else` block is skipped if the flag was set.
+/// The function stores its argument in a flag, and returns the flag's previous value. Templates are
+/// rewritten to set the flag before such a `break`, and to skip the `else` block if the flag is
+/// set.
 pub(crate) const BROKE: &str = "__broke";
 
 /// The filters that use their input as text. The input passes through [`as_text`] first.

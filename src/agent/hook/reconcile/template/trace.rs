@@ -223,10 +223,9 @@ pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     };
     TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
 
-    // Return `text`, because the origin was just recorded under its memory address. `value` may
-    // have a different address, since MiniJinja stores short strings inline.
-    //
-    // Return `value` only if it is marked `safe`, because `text` lacks that mark.
+    // The origin was recorded under the memory address of `text`, so return a string with that
+    // address. `value` itself may have another address, because MiniJinja stores short strings
+    // inline. A string marked `safe` is never inline, so return it unchanged to keep the mark.
     if value.is_safe() {
         value
     } else {

@@ -405,10 +405,10 @@ impl<'a> KnownHook<'a> {
             }
         }
 
-        // While this change is halted, a new host applies the last good values instead
-        // (`has_fallen_back`). Report that host as `Halted`. Reporting it as `Changing` or
-        // `Waiting` could keep the change pending forever, because the host may retry those values
-        // without limit.
+        // While this change is halted, a newly joined host applies the last good values instead
+        // (`has_fallen_back`). Report that host as `Halted`, even though it is active. It may retry
+        // the last good values indefinitely, so `Changing` or `Waiting` could keep this change
+        // pending forever.
         let is_change_halted = rollout
             .active_halt()
             .is_some_and(|halt| halt.view.index > since && !halt.is_of_file);
@@ -488,8 +488,12 @@ impl<'a> KnownHook<'a> {
     }
 }
 
-/// Returns whether the host's last applied files are presumed to work. Returns false after a failed
-/// change, after a cluster restore, and during a turn that began with a service down.
+/// Returns whether the host's last applied files are presumed to work. They are in doubt in these
+/// cases:
+///
+/// - A change has failed on the host, and may have overwritten them.
+/// - A service was down when the host's current turn began.
+/// - The cluster was restored from a backup, and the host has not reported since.
 pub(super) fn has_working_files(participant: &Participant) -> bool {
     let is_unconfirmed = matches!(participant.state, ParticipantState::Unconfirmed { .. });
 

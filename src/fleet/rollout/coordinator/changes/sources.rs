@@ -67,9 +67,9 @@ impl<'a> FleetHooks<'a> {
         }
     }
 
-    /// Makes the outcome of the change in `record` wait for the state hooks whose definitions that
-    /// change edits. Adds each such hook to `record` once its host has loaded the hook from the
-    /// edited key.
+    /// Adds to `record` the state hooks whose definitions the recorded change edits, so that the
+    /// change's outcome depends on those hooks too. A hook is added once its host has loaded it
+    /// from the edited key.
     pub(super) fn cover_loaded_hooks(self, record: &mut ChangeRecord) {
         let mut loaded = Vec::new();
 

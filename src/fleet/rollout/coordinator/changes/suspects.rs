@@ -258,12 +258,12 @@ impl<'a> Incident<'a> {
             return false;
         };
 
-        // Treat an edited hook as newly created if it has no recorded success (`baseline` is 0).
-        // That happens in two cases:
+        // Treat an edited hook as newly created if it has no recorded success (`baseline` is 0). An
+        // existing hook can lack one in two cases:
         //
         // - The edit changed the hook's first watched key. That key identifies the rollout, so the
-        //   hook has joined another rollout.
-        // - The definition before the edit was rejected.
+        //   earlier successes are recorded under a different rollout.
+        // - The previous definition was rejected, so it never ran.
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }

@@ -70,8 +70,8 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
             // Keep this overtaken request, because it is blocked and its host had no chance to
             // begin.
             //
-            // Reset its `overtaken` count. At `OVERTAKEN_MAX`, later requests would have to wait
-            // for this request, and that wait could last forever if a dead host is blocking it.
+            // Reset its `overtaken` count. Once that count reaches `OVERTAKEN_MAX`, later requests
+            // must wait for this request. They could wait forever if a dead host is blocking it.
             Some(_) => Some(Ticket::new(ticket.number)),
             None => Some(Ticket {
                 overtaken: ticket.overtaken.saturating_add(1).min(OVERTAKEN_MAX),
@@ -100,9 +100,9 @@ fn skip_absent_host(
     granted: WaiterId<'_>,
     absent: &str,
 ) {
-    // The hosts that were waiting behind `absent` may be down too. Suspend their turn requests, so
-    // that other hosts can pass them without waiting. A host that is alive ends the suspension by
-    // repeating its request, and keeps its place in the queue.
+    // Suspend the turn requests that were waiting behind `absent`. Their hosts may be unreachable
+    // too, and later requests would then have to wait for each one to time out. A host that is
+    // alive ends the suspension by repeating its request, and keeps its place in the queue.
     for (&(host, group), verdict) in &queue.verdicts {
         let is_behind = matches!(verdict, Some(Blocker::Obstacle(Obstacle::Precedence { host })) if host == absent);
         if is_behind && group.is_some() {
@@ -148,11 +148,12 @@ impl<'a> Queue<'a> {
     /// Decides whether an operator may drain `host` now. Unless it is forced, the drain must wait
     /// in two cases:
     ///
-    /// - A load balancer's hook is failing.
+    /// - A load balancer's hook is failing, so traffic could keep going to `host`.
     /// - `host` has the last healthy instance of a service, and another instance will soon be back.
     ///
-    /// If `host` has the last healthy instance and no other is expected back, the drain proceeds
-    /// with a warning. Refusing it would break scripts that rely on drains succeeding.
+    /// If no other instance is expected back, waiting would not help, so even the last healthy
+    /// instance is drained, with a warning. Refusing would break scripts that rely on drains
+    /// succeeding.
     pub(crate) fn check_drain(&self, host: &'a str, is_forced: bool) -> Answer {
         let planned = Disruption::of_host(host, DisruptionKind::Drained);
         let others: Vec<_> = self
@@ -219,12 +220,12 @@ impl<'a> Queue<'a> {
             .collect()
     }
 
-    /// Lists the competing requests that `id` would overtake if it were granted now. The caller
-    /// limits how often a request can be overtaken. The flag is true for a request that is ready to
-    /// begin, and false for a blocked request.
+    /// Lists the earlier, competing requests that `id` would overtake if it were granted now. The
+    /// caller counts how often each is overtaken, to keep it from starving. Each request is paired
+    /// with true if it is ready to begin, or false if it is blocked.
     ///
-    /// A blocked request is listed only if its blocker will clear by itself, and it is the first
-    /// competing request from its rollout.
+    /// A blocked request is listed only if it is the first competing request of its rollout, and
+    /// its blocker will clear without an operator.
     fn list_overtaken(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
         let Some(granted) = self
             .waiters

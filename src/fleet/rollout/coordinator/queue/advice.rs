@@ -87,14 +87,12 @@ impl Queue<'_> {
         }
     }
 
-    /// Returns a blocker to report instead of `blocker`, if both of these hold:
+    /// Looks for a lasting blocker behind `blocker`, so that the request `id` can be reported as
+    /// stuck.
     ///
-    /// - The request `id` is waiting for the turn of a host that keeps failing.
-    /// - Granting the request would take down a service's last healthy instance.
-    ///
-    /// The returned blocker describes the second condition, so that the request can be reported as
-    /// stuck. The first condition normally counts as temporary, although two failing hosts could
-    /// take turns forever.
+    /// Waiting for another host's turn normally counts as temporary, but failing hosts could take
+    /// turns forever. So if the turn's holder keeps failing, checks whether the request would also
+    /// take down a service's last healthy instance. If it would, returns the blocker for that.
     fn find_hidden_blocker(&self, id: WaiterId<'_>, blocker: &Blocker) -> Option<Blocker> {
         let Blocker::Obstacle(Obstacle::Busy { host: holder, .. }) = blocker else {
             return None;
@@ -121,8 +119,11 @@ impl Queue<'_> {
         })
     }
 
-    /// Returns whether `blocker` needs a repair or an operator, because no pending turn or reboot
-    /// can clear it. Returns false for halts and failed hosts, which are reported separately.
+    /// Returns whether `blocker` is stuck: no pending turn or reboot can clear it, so it needs a
+    /// repair or an operator.
+    ///
+    /// Returns false for a halt, and for a host that the rollout has skipped after a failure. Both
+    /// are reported separately.
     fn is_stuck(&self, blocker: &Blocker, group: Option<&Group>) -> bool {
         match blocker {
             Blocker::FailingFollower { .. } | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,

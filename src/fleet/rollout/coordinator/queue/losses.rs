@@ -53,11 +53,12 @@ impl<'a> Safety<'a> {
         (!is_undo).then_some(loss)
     }
 
-    /// Makes a host that has lost a service (`Rank::Down`) wait, if the change that it wants to
-    /// apply has already broken a service on another host.
+    /// Returns a blocker if the change that `planned` would apply has already broken a service on
+    /// another host. Called for a host that has priority in the queue because one of its own
+    /// services went down (`Rank::Down`).
     ///
-    /// This applies only while the requesting host's affected services are up again. While one of
-    /// them is down, the check is skipped, because the host urgently needs a repair.
+    /// Returns `None` while any affected service on the requesting host is down, because the change
+    /// may be the repair that the service needs.
     fn check_repair(&self, planned: &Disruption<'a>) -> Option<Blocker> {
         let Hook {
             rollout,

@@ -171,10 +171,10 @@ impl<'a> Queue<'a> {
     /// If `waiter` may begin and would take its host out of service now, adds it to `plan`, so that
     /// later requests count that host as out of service.
     fn schedule<'q>(&self, waiter: &'q Waiter<'a>, plan: &mut Plan<'a, 'q>) -> Option<Blocker> {
-        // Once `waiter` may begin, later requests normally count its host as out of service
-        // (`reserves_capacity`). Make an exception if `waiter` wants to reboot while another host
-        // is rebooting. `waiter` must then wait for the reboot lock, so its host stays in service
-        // for now.
+        // Decide whether later requests must count the host of `waiter` as out of service, should
+        // `waiter` pass the checks below. They normally must. But if `waiter` is a reboot and
+        // another host is rebooting, `waiter` still has to wait for the reboot lock. Its host stays
+        // in service until then.
         let is_reboot = |other: &Disruption<'_>| {
             other.is_trusted
                 && matches!(
@@ -221,10 +221,11 @@ impl<'a> Queue<'a> {
         })
     }
 
-    /// Returns a host that must go before `waiter`, if any.
+    /// Returns the host of an earlier request that must go before `waiter`, if any.
     ///
-    /// `waiter` must have passed the safety checks, and must already be in `plan.disruptions`. This
-    /// function can then tell whether `waiter` would block an earlier request.
+    /// `waiter` must have passed the safety checks. The caller must also have added it to
+    /// `plan.disruptions`, because this function rechecks the earlier requests as if `waiter` had
+    /// begun.
     fn find_precedence(&self, waiter: &Waiter<'a>, plan: &Plan<'a, '_>) -> Option<&'a str> {
         let mut in_other_rollouts = plan
             .ready
@@ -236,9 +237,9 @@ impl<'a> Queue<'a> {
             return Some(blocked.planned.host);
         }
 
-        // `plan.starving` holds the requests that have let too many later requests go first.
-        // `waiter` normally has to wait for them. Make an exception if the waiter's host is already
-        // out of service, because those requests may be waiting for that host to come back.
+        // To prevent starvation, `waiter` normally waits for the requests that have already been
+        // overtaken too often (`plan.starving`). Let it go ahead if its host is already out of
+        // service, because those requests may be waiting for that host to come back.
         let is_out = self.disruptions.iter().any(|own| {
             own.host == waiter.planned.host
                 && (own.is_return() || own.kind == DisruptionKind::Broken)

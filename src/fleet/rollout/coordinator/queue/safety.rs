@@ -67,12 +67,14 @@ impl<'a> Safety<'a> {
             return Some(Blocker::Obstacle(Obstacle::Rebooting));
         }
 
-        // If this host has failed and the rollout has moved on without it, block a retry of the
-        // same change, unless one of these exceptions applies:
+        // If this host has failed and the rollout has moved on without it, let it retry the same
+        // change only in these cases:
         //
         // - The coordinator has allowed the retry (`failure.may_retry`).
-        // - The host has nothing to roll back to (`request.is_retry`).
-        // - The failed attempt replaced no files (`Phase::Rejected`).
+        // - The host has nothing to roll back to, so it needs a retry to recover
+        //   (`request.is_retry`).
+        // - The failed attempt replaced no files, so it did not disrupt the service
+        //   (`Phase::Rejected`).
         let failure = participant.state.failure()?;
         let request = participant.request.as_ref()?;
         let may_retry =
@@ -229,9 +231,9 @@ impl<'a> Safety<'a> {
             return hook.rollout.participants.contains_key(disruption.host);
         }
 
-        // `waiter` wants to reboot. Count the disrupted host as out of service only if a hook
-        // causes the disruption, and the two hosts share a rollout. Ignore other reboots, because
-        // the reboot lock already limits their number.
+        // `waiter` is a reboot request. Count `disruption.host` towards the limit only if one of
+        // its hooks has taken it out of service, and it shares a rollout with the waiting host.
+        // Other reboots need not count, because the reboot lock already limits their number.
         let has_both = |rollout: &Rollout| {
             [disruption.host, waiter.planned.host]
                 .into_iter()
@@ -510,9 +512,8 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Count `peer` as available if the hook of `disruption` is still waiting for a turn, and
-        // must let `planned.host` go first. If `peer` counted as unavailable, the two hosts would
-        // wait for each other forever.
+        // Avoid a deadlock: count `peer` as available if the hook on its host is still waiting for
+        // a turn behind `planned.host`. The two hosts would otherwise wait for each other.
         //
         // `planned.host` always goes first if it has yet to roll back a failed change
         // (`is_broken`), because it may retry the rollback at any time.
@@ -528,12 +529,14 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Count `peer` as unavailable if `disruption` affects it. That includes a failed hook
-        // (`Broken`), which may retry its rollback at any time.
+        // Count `peer` as unavailable if `disruption` affects it. A failed hook (`Broken`) is a
+        // disruption because it may retry its rollback at any time. Count such a hook only if at
+        // least one of these holds:
         //
-        // A hook without a `services` setting normally affects every service on its host. But if
-        // such a hook has failed, it counts only if it is in the same rollout as `planned`, or has
-        // already taken `peer` down.
+        // - The hook is in the same rollout as `planned`.
+        // - The hook has a `services` setting. Without one, `affects` assumes every service on the
+        //   host.
+        // - The hook has already taken `peer` down.
         let has_disrupted_peer = disruption
             .hook
             .is_some_and(|hook| hook.participant.disrupted.contains(peer.key));

@@ -61,9 +61,10 @@ impl Guard {
         // polled member fails. A direct poll could hang.
         let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
 
-        // Keep sending periodic reports if the hook lacks permission to watch its keys, or to read
-        // the keys below them (`gap`). The hook could then miss key changes, and each report makes
-        // a member check whether the hook's copy of the keys may be incomplete or stale.
+        // A hook may miss key changes if it lacks permission to watch its keys, or to read the keys
+        // below them (`gap`). Do not let such a hook go idle. It must keep reporting to the
+        // cluster, because each report makes a member check whether the hook's copy of the keys may
+        // be incomplete or stale.
         let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
         let reads_all = matches!(gap, None | Some(Gap::Key));
 

@@ -36,17 +36,17 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::rollout::{Action, Machine, Outcome, Progress, Status, Target};
 use crate::fleet::rollout::{RolloutStep, View};
 
-/// The interval at which a hook that needs a turn rechecks whether its rendered files are stale
-/// (`is_stale`). Files count as stale if they were rendered before a cluster outage. The hook
-/// requests its turn only once they are up to date.
+/// The interval at which a hook rechecks `is_stale` before it requests a turn. After a cluster
+/// outage, the hook must first render its files again, because the cluster may have been restored
+/// from a backup.
 const STALE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between two attempts to save the last good files.
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
 
-/// The interval between `is_stranded` checks. They run if a hook that is defined in a key was
-/// restarted in the middle of a change. If the definition has since become unusable, the hook
-/// cannot finish the change, and abandons it.
+/// The interval at which a hook checks whether it must abandon a change that a restart has
+/// interrupted (`is_stranded`). It must if its definition is stored in a key, and has since become
+/// unusable.
 const STRANDED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that installs a hook's rendered files, runs its commands, and rolls back after a failure.
@@ -282,12 +282,12 @@ impl Guard {
             && is_saved()
     }
 
-    /// Stores `latest` as the rendered files to apply next, with two exceptions:
+    /// Takes in the newly rendered files, `latest`. They normally become the files to apply next
+    /// (`self.prepared`), with two exceptions:
     ///
-    /// - A new host may have postponed its files because the rollout is halted (`turn.deferred`).
-    ///   If `latest` has the same key values and contents, it replaces those files and stays
-    ///   postponed.
-    /// - If the cluster was replaced by one that lacks the hook's keys (`latest.hold`), `latest` is
+    /// - If they have the same key values and contents as the files that a halted rollout has
+    ///   postponed (`turn.deferred`), they replace those files and stay postponed.
+    /// - If the cluster was replaced by one that lacks the hook's keys (`latest.hold`), they are
     ///   discarded, and the hook pauses.
     fn accept(&mut self, latest: Prepared) {
         if self.turn.sources.is_outdated != latest.sources.is_outdated {

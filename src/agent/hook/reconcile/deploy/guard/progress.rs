@@ -89,8 +89,8 @@ impl Guard {
         }
     }
 
-    /// Records a digest of the hook's `command` and `check` settings, so that a later edit can be
-    /// detected. Called after those commands have succeeded.
+    /// Records a digest of the hook's command, checks, environment and user, so that a later edit
+    /// of any of them can be detected. Called after the command and checks have succeeded.
     pub(super) async fn note_passed_commands(&mut self) {
         let present = self.digest_commands();
         let before = self.attempt.record.commands.replace(present.clone());

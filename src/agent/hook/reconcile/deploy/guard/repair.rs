@@ -40,8 +40,9 @@ impl Guard {
 
     /// Restores output files that have disappeared, for example from `/run` after a reboot.
     ///
-    /// The hook's command must then run again, and normally waits for a rollout turn. If the
-    /// service is already down and the host is not drained, runs the command at once.
+    /// The hook's command must then run again. That normally needs a rollout turn, because the
+    /// command may disrupt the service. If the service is already down and the host is not drained,
+    /// runs the command at once.
     async fn recover_lost_files(&mut self) -> Result<(), ApplyError> {
         let is_restored = match self.prepared.clone() {
             Some(prepared) if !self.attempt.plan.rolls_back => {

@@ -93,9 +93,9 @@ impl Guard {
         });
     }
 
-    /// Returns the cluster's explanation of why this host must wait for its turn. Returns `None` if
-    /// the rollout is halted, or if the cluster sent no explanation, as is the case below cluster
-    /// version 6.
+    /// Returns the cluster's explanation of why this host must wait for its turn, if it has sent
+    /// one. Clusters below version 6 send none. Returns `None` during a halt, which the hook
+    /// explains itself.
     fn find_blocker(&self, status: &Status) -> Option<&ListedBlocker> {
         let Status::Waiting(obstacle) = status else {
             return None;

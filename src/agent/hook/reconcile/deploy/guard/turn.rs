@@ -77,9 +77,9 @@ pub(super) struct TurnContext {
     /// is halted. Set only on a newly joined host, which applies the last good version of the keys
     /// in the meantime.
     pub(super) deferred: Option<Prepared>,
-    /// Whether this host cannot fall back to the last good version of the keys, as a new host
-    /// normally does during a halt. Either reading that version failed, or it contains a different
-    /// definition of this hook. The host uses this flag to explain why it is waiting.
+    /// Whether this host has failed to fall back to the last good version of the keys, which a new
+    /// host applies while a rollout is halted. The fallback fails if that version is unreadable, or
+    /// contains a different definition of this hook. Used to explain why the host is waiting.
     pub(super) lacks_last_good: bool,
 }
 
@@ -295,8 +295,8 @@ impl Guard {
     /// Waits until this host's status in the rollout queue changes, and returns the new status.
     /// Returns `None` if the watch fails.
     ///
-    /// Never returns if the cluster has not sent a queue status, so the caller needs its own timer.
-    /// Below cluster version 5, the cluster never sends that status.
+    /// Needs an earlier status from the cluster to compare with. Without one, as is always the case
+    /// below cluster version 5, it waits forever. The caller therefore needs its own timer.
     pub(super) async fn watch_turn(&self) -> Option<QueueStatus> {
         let Some((registration, known)) =
             self.registration.as_ref().zip(self.machine.queue_status())
@@ -436,8 +436,9 @@ impl Guard {
         self.turn.lacks_last_good = false;
         if let Some(present) = self.turn.deferred.take() {
             self.prepared = Some(present);
-            // An earlier call has already switched to the last good key values, and the halt blocks
-            // those too. Switch back to the current values, and pause before trying them again.
+            // The halt also blocks the last good key values, to which an earlier call fell back.
+            // Return to the current values (`present`), and pause to avoid switching between the
+            // two in a busy loop.
             tokio::time::sleep(WATCH_PAUSE).await;
             return self.observe().await;
         }

@@ -28,8 +28,9 @@ const MAPPING_METHODS: [&str; 9] = [
     "values",
 ];
 
-/// The Python methods of strings and lists that Ansible templates use to detect those types, as in
-/// `value.split is defined`. `get_field` fails if a template reads one without calling it.
+/// The Python methods of strings and lists that a template must not access without calling them.
+/// Ansible templates do that to detect a type, as in `value.split is defined`. Here that test would
+/// silently be false, so `get_field` fails instead.
 const TEXT_METHODS: [&str; 9] = [
     "count",
     "format",
@@ -45,10 +46,9 @@ const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
 
 /// Registers the internal filters that [`translate`] inserts into templates.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    // Disable the `OPERAND` filter, which is inserted after each operand of `~` and normally
-    // converts booleans to strings. A filter binds tighter than `*`, so in `a * b ~ c` it would
-    // convert a boolean `b` before the multiplication. With Ansible's syntax, `__text` converts the
-    // operands instead.
+    // Make the `OPERAND` filter a no-op, because with Ansible's syntax `__text` converts the
+    // operands of `~` to strings. `OPERAND` can convert too early: a filter binds tighter than `*`,
+    // so in `a * b ~ c` a boolean `b` would become a string before the multiplication.
     engine.add_filter(OPERAND, |value: Value| value);
     engine.add_filter("__text", to_operand);
     engine.add_filter("__received", receive_argument);

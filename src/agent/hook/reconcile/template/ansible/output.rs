@@ -131,10 +131,11 @@ pub(super) fn end_capture(state: &mut State, text: Value) -> Value {
     }
 }
 
-/// Ends the output capture around a call to `callee`, and returns the call's value.
+/// Stops tracking what a template's call to `callee` prints, and returns the call's value.
 ///
-/// For an ordinary function, the value is `result`. For a macro, it comes from `end_capture`. As in
-/// Ansible, a macro that prints only a list thus returns that list instead of a string.
+/// For an ordinary function, the value is `result`. For a macro, it is what the macro printed (see
+/// `end_capture`). As in Ansible, a macro that prints only a list returns that list instead of a
+/// string.
 pub(super) fn end_call(state: &mut State, result: Value, callee: Value) -> Value {
     let captured = end_capture(state, result.clone());
     if is_macro(&callee) { captured } else { result }

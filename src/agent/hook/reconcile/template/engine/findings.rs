@@ -97,12 +97,13 @@ pub(super) fn explained(message: String) -> Error {
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,
-    /// The origin of the first mapping that the template iterated over after sorting had changed
-    /// the order of its keys. If this is set, the sorting may have changed the output.
+    /// The origin of the first reordered mapping that the template iterated over. A mapping is
+    /// reordered if the engine has changed its order by sorting it by key. If this is set, the
+    /// engine checks whether the sorting has changed the output.
     pub(super) reordered: Option<MappingSource>,
-    /// One hash of field names for each mapping that sorting reordered and the template then
-    /// iterated over. The engine caches whether sorting changes the output, and these hashes are
-    /// part of the cache key (see `order::fingerprint`).
+    /// The mappings that the template iterated over after sorting had changed their order. Each is
+    /// stored as a hash of its field names. The engine caches whether sorting changes the output,
+    /// and these hashes are part of the cache key (see `order::fingerprint`).
     pub(super) reordered_names: BTreeSet<u64>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,

@@ -19,9 +19,9 @@ use super::rules::{is_list, list_items};
 /// lines into the output. A more deeply nested value counts as unsafe.
 const DEPTH_MAX: usize = 150;
 
-/// The filters and methods whose result is safe to print if their operands are. They only copy line
-/// breaks from their operands, or add them as formatting. `b64decode`, for example, is not listed,
-/// because it can decode a key's single-line value into arbitrary lines.
+/// The filters and methods whose result is safe from line injection if their operands are. They
+/// only copy line breaks from their operands, or add them as formatting. `b64decode`, for example,
+/// is not listed, because it can decode a single-line value into arbitrary lines.
 ///
 /// The empty name stands for all operators.
 #[rustfmt::skip]
@@ -86,11 +86,11 @@ fn has_only_groups(replacement: &str) -> bool {
     escapes.all(|escape| matches!(escape.as_bytes(), [b'g' | b'1'..=b'9', ..]))
 }
 
-/// Strips the `| safe` marks from the operands of `replace`, so that MiniJinja does not escape the
-/// filter's input. MiniJinja escapes the input only if some operand is marked as safe.
+/// Strips the `| safe` marks from the operands of `replace`, so that a template can use that filter
+/// to remove line breaks from a value.
 ///
-/// oxetcd runs its line injection check in the escaping step. That check would reject a multi-line
-/// value before `replace` could remove its line breaks.
+/// If any operand is marked, MiniJinja first escapes the filter's input. oxetcd's escaping step
+/// rejects multi-line values to prevent line injection, so `replace` would never get to run.
 pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     let remove = |operand: &Value| {
         operand

@@ -51,9 +51,8 @@ pub(crate) use vars::{Vars, check_vars};
 /// The thresholds at which a template counts as large: the number of keys that it reads, or the
 /// size of its output.
 ///
-/// To warn if the output depends on the order of mappings, the engine may render a template twice:
-/// with sorted and with unsorted mappings. That is slow for a large template, so the engine caches
-/// whether the two outputs differ.
+/// The engine warns if sorting a template's mappings by key has changed the output. Finding that
+/// out takes a second rendering, so for a large template the answer is cached.
 const LARGE_KEYS_MIN: usize = 500;
 const LARGE_BYTES_MIN: usize = 32 << 10;
 
@@ -177,8 +176,10 @@ pub(crate) fn check(name: &str, text: &str, options: Options) -> Result<Vec<Stri
     let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
     let engine = environment::build(&no_keys, &Variables::default(), options);
 
-    // Fail on an unknown filter, test or function. If it is inside a conditional branch, which may
-    // never run, only warn. A `strict` template fails even then, unless it uses Ansible's syntax.
+    // Fail on an unknown filter, test or function. A warning is enough if both of these hold:
+    //
+    // - The name is inside a conditional branch, which may never run.
+    // - The template uses Ansible's syntax, or is not `strict`.
     let allows_unreached = !options.is_strict || options.is_ansible;
     for code in program.list_code() {
         for unknown in unknown::find(&engine, code, &program.names) {

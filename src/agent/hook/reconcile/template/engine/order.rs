@@ -104,12 +104,12 @@ pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Returns the cache key for [`OrderVerdicts`]. That cache records whether a template's output
-/// changes when its mappings are sorted.
+/// Returns the key for [`OrderVerdicts`], the cache that records whether sorting mappings changes a
+/// template's output.
 ///
-/// `reordered_names` identifies the mappings that sorting has reordered, among those that the
-/// template iterated over. Each is a hash of a mapping's field names only, so a change of values
-/// does not invalidate the cache.
+/// `reordered_names` holds one hash for each mapping that the template iterated over and that
+/// sorting has reordered. The hashes cover only field names, so a change of values does not
+/// invalidate the cache.
 pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u64 {
     let mut hasher = DefaultHasher::new();
     template.hash(&mut hasher);

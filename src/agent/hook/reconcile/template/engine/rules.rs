@@ -150,10 +150,11 @@ impl Rules {
                 return self.report(Mistake::NumberComparison, text);
             }
 
-            // Report a string that is compared with a boolean.
+            // Report a comparison between a string and a boolean if the string looks like a
+            // boolean, or if a key's value is compared with `true`.
             //
-            // Allow a comparison with `false` unless the string looks like a boolean, because
-            // `get(KEY, false) != false` is a valid test for whether a key exists.
+            // Allow other comparisons with `false`, because `get(KEY, false) != false` is a valid
+            // test for whether a key exists.
             let is_flag_comparison = other.kind() == ValueKind::Bool
                 && (self.is_text(text, is_flag) || other.is_true() && trace::is_key_value(text));
             if is_flag_comparison {
@@ -233,9 +234,9 @@ impl Rules {
             return self.check_parsed(container);
         }
 
-        // If `item` has a different type than the list's elements, the search is probably a
-        // mistake. One element of the same type is enough to accept it, because a list such as
-        // `[true, 'true']` mixes types on purpose. Examine only the first `SAMPLE_ITEMS` elements.
+        // Searching a list for an `item` of a different type is probably a mistake. Report nothing
+        // if any of the first `SAMPLE_ITEMS` elements has the same type as `item`, because a list
+        // such as `[true, 'true']` mixes types on purpose.
         let sample = || order::ignore_listing(|| list_items(container)).take(SAMPLE_ITEMS);
         if sample().any(|candidate| candidate.kind() == item.kind()) {
             return Ok(());
@@ -269,9 +270,9 @@ impl Rules {
         Ok(())
     }
 
-    /// Reports a type mistake if a template iterates over the characters of a string, probably by
-    /// accident. That is assumed if the string looks like an unparsed list or mapping, or comes
-    /// from a key.
+    /// Checks a value that a template iterates over. Reports a type mistake for a string that comes
+    /// from a key, or that looks like an unparsed list or mapping. Iterating over such a string's
+    /// characters is probably an accident.
     pub(super) fn check_iterated(self, value: &Value) -> Checked {
         if self.is_unintended_text(value, is_collection_text) {
             return self.report(Mistake::Unparsed, value);

@@ -184,8 +184,8 @@ impl Converter<'_> {
     /// Wraps `collection`, a list or mapping from `vars`, so that a template fails when it reads an
     /// item that uses unsupported YAML. The other `items` stay readable.
     ///
-    /// If all items are supported, returns `collection` unwrapped. Under `syntax: ansible`, it is
-    /// then made mutable.
+    /// If all items are supported, returns `collection` itself, or a mutable version of it with
+    /// `syntax: ansible`.
     fn guard<'t>(
         &self,
         collection: Value,

@@ -36,8 +36,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// starved of CPU time, and so would not reach the CPU time limit.
 const STALL_MAX: Duration = Duration::from_secs(120);
 
-/// The total CPU time after which a child process is no longer reused. This limits the memory that
-/// leaks can accumulate across jobs.
+/// The total CPU time after which a child process gets no more rendering jobs. Replacing the
+/// process limits how much memory it can leak.
 const REUSE_CPU_TIME_MAX: Duration = Duration::from_millis(100);
 
 /// A handle to a child process that renders templates. Dropping the handle kills the process.

@@ -36,7 +36,7 @@ pub(crate) struct Port {
     /// The addresses of the listeners that answer `/version` in the v3 format.
     v3_listeners: Vec<SocketAddr>,
     plain_listeners: Vec<SocketAddr>,
-    /// The options shared by all TCP listeners.
+    /// The base options, which `options_at` adjusts for each TCP listener.
     pub(super) options: ListenerOptions,
     budget: Arc<Budget>,
     state: State,

@@ -455,12 +455,11 @@ impl Service {
         found
     }
 
-    /// Returns the *endorsements* with which a host can later prove that it was given the current
-    /// CAs. Each peer secret has its own CA, and yields one endorsement: a MAC of `key`, the ID of
-    /// the host's TLS key.
+    /// Returns one *endorsement* per peer secret: a MAC of the host's TLS key ID, keyed with that
+    /// secret.
     ///
-    /// The host needs this proof if the cluster's record of the host lists only obsolete CAs, for
-    /// example after a restore from backup.
+    /// An endorsement proves that the host was given the secret's CA. The host needs this proof if
+    /// its record in the cluster lists only obsolete CAs, for example after a restore from backup.
     pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {
         self.registrar()
             .map(|registrar| registrar.tls.endorse(key))

@@ -37,7 +37,8 @@ use crate::config::nearest::nearest;
 pub struct Document {
     /// The host name to set. It takes precedence over the name in the cloud provider's metadata.
     pub hostname: Option<Located<String>>,
-    /// The policy for `/etc/hosts`. The only supported value is `localhost`.
+    /// The option that replaces all of `/etc/hosts` with `127.0.0.1 HOSTNAME`. Its only valid value
+    /// is `localhost`.
     pub manage_etc_hosts: Option<Located<String>>,
     /// The top-level SSH keys, for the user selected by `--ssh-user`.
     pub ssh_authorized_keys: Vec<Located<String>>,

@@ -67,9 +67,8 @@ impl UnconfirmedWithdrawal {
         }))
     }
 
-    /// Returns whether further waiting is useless, because every hook that has yet to apply the
-    /// removal of the service's key is failing. Checking `self.follower` is enough, because it
-    /// names a failing hook only when no healthy hook is left to wait for.
+    /// Returns whether all hooks that the drain waits for are failing. Checking `follower` is
+    /// enough, because `select_awaited` picks a healthy hook if any is pending.
     pub(super) fn is_stuck(&self) -> bool {
         self.follower
             .as_ref()

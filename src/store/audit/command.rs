@@ -1,4 +1,4 @@
-//! Defines [`HistoryCommand`] and its operations.
+//! The Raft log commands that apply, undo and track configuration changes.
 
 use crate::access::Principal;
 use crate::fleet::history::{ApplyRequest, TrackedPrefix, UndoRequest};

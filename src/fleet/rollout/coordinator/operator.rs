@@ -143,12 +143,10 @@ pub(super) fn override_wait(
     })
 }
 
-/// Returns when `participant` may have begun to block other hosts, as a revision of the rollout
-/// records. That is when it got its turn or, without a turn, when its record last changed. Returns
-/// `None` if it blocks no host.
+/// Returns the revision since which `participant` may be blocking other hosts, or `None` if it
+/// blocks none. Uses the revision of its turn if it has one, and otherwise that of its last update.
 ///
-/// `release` uses this to avoid ending a turn or other delay that began after the operator last
-/// read the records.
+/// `release` skips the participant if this revision is newer than the one the operator last read.
 fn find_start_of_delay(participant: &Participant) -> Option<u64> {
     if let Some(turn) = participant.state.turn() {
         return Some(turn.revision);

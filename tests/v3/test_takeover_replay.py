@@ -76,13 +76,16 @@ def read_rights(member, passwords):
 
 @pytest.mark.parametrize("version", ["3.4", "3.5"])
 def test_a_log_of_random_requests_gives_the_state_of_etcd(start_etcd, choices):
-    cluster = start_etcd(size=1)
+    # Make etcd commit after every write. Otherwise etcd 3.5.16 can find an outdated user record just past the end of its read
+    # buffer (`bucketBuffer.Range`), and deny that user until the next commit. Its result would then depend on timing.
+    cluster = start_etcd(size=1, options=["--backend-batch-limit", "1"])
     (member,), passwords = cluster.members, {}
     database = member.directory / "member/snap/db"
+    earlier_databases = []
     for step in range(400):
-        if step == 40:
+        if step in (40, 360):
             member.stop()
-            early = database.read_bytes()
+            earlier_databases.append(database.read_bytes())
             cluster.go_back(member)
         elif step == 120:
             cluster.enable_access_control()
@@ -95,18 +98,20 @@ def test_a_log_of_random_requests_gives_the_state_of_etcd(start_etcd, choices):
         send_random_request(member, passwords, choices)
     live = read_state(member.gateway)
     member.kill()
-    # First as the kill has left it; then with nearly the whole log to apply.
-    for content in [database.read_bytes(), early]:
+
+    # Start from the database that the kill has left, and then from the earlier ones, which leave a long and a short log to replay.
+    for content in [database.read_bytes(), *earlier_databases]:
         database.write_bytes(content)
         remove_ours(member)
         files = hash_files(member.directory)
         cluster.switch(member)
         ours = read_state(member.gateway), read_history(member.gateway), read_rights(member, passwords)
         assert hash_files(member.directory) == files
+        assert ours[0] == live
+
         cluster.go_back(member)
         assert ours == (read_state(member.gateway), read_history(member.gateway), read_rights(member, passwords))
         member.kill()
-    assert ours[0] == live
 
 
 def test_unsaved_transactions_that_later_patch_releases_deny_get_warnings(start_etcd):

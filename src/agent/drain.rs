@@ -24,8 +24,9 @@ pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout of a long poll for drain changes. The daemon normally responds within 30 s.
 ///
-/// The daemon also reports whether drains have changed each time it renews an announcer's key. Each
-/// report of no change restarts the timeout (see [`DrainWatch::confirm`]).
+/// The timeout restarts whenever the daemon confirms that the drains are unchanged. The daemon
+/// sends those confirmations in its responses to an announcer's TTL renewals (see
+/// [`DrainWatch::confirm`]).
 const POLL_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The delay before retrying a failed request. It is also the minimum interval between two checks
@@ -85,9 +86,11 @@ pub(crate) struct DrainWatch {
     /// The name of this host, once it is known. The mutex also lets only one drain check run at a
     /// time, so that an older result cannot replace a newer result.
     name: Mutex<Option<String>>,
-    /// The revision of the rollout and drain records at which any host's drain last changed. The
-    /// local daemon sends it to an announcer with each TTL renewal, and [`Self::confirm`] stores it
-    /// here. While it stays the same, this host's drain state need not be read again.
+    /// The revision of the rollout and drain records at which any host's drain last changed. While
+    /// it stays the same, this host's drain state need not be read again.
+    ///
+    /// An announcer receives this revision whenever the local daemon renews its key, and passes it
+    /// to [`Self::confirm`].
     confirmations: watch::Sender<u64>,
     /// A guard that prints the "drain has no effect" warning only once. `None` suppresses the warning.
     warning: Option<Once>,
@@ -111,8 +114,8 @@ struct Daemon {
     /// Whether this process has endpoints other than the local daemon, and so can work without the
     /// daemon.
     is_optional: bool,
-    /// Whether the daemon is among the command's endpoints. If not, the daemon may belong to a
-    /// different cluster than those endpoints.
+    /// Whether the local daemon is among the endpoints that this `etcdctl` command connects to. If
+    /// not, the daemon may belong to a different cluster.
     is_endpoint: bool,
     /// The client for the cluster that this `etcdctl` command connects to.
     cluster: Arc<Client>,
@@ -268,8 +271,8 @@ impl DrainWatch {
             .await;
     }
 
-    /// Tells this watcher when any host's drain last changed, as a revision of the rollout and
-    /// drain records. The daemon reports that revision whenever it renews an announcer's key.
+    /// Tells this watcher the revision of the rollout and drain records at which any host's drain
+    /// last changed. An announcer learns that revision whenever the daemon renews its key.
     ///
     /// A newer revision makes the watcher reread this host's drain state. An unchanged revision
     /// postpones the next read. Pass only a revision that has just been received, because an old
@@ -320,7 +323,7 @@ impl DrainWatch {
         Ok(checked)
     }
 
-    /// Keeps the drain state up to date. Never returns.
+    /// Tracks whether this host is drained, by long-polling the local daemon. Never returns.
     pub(crate) async fn follow<T>(&self) -> T {
         let Some(daemon) = &self.daemon else {
             return pending().await;
@@ -355,13 +358,14 @@ impl DrainWatch {
     /// Long-polls the daemon until the host's drains may have changed. `revision` is the version of
     /// the drain records that the caller last saw.
     ///
-    /// The poll's response can get lost, so this also listens for *confirmations*: the daemon
-    /// reports the current version whenever an announcer renews its TTL (see [`Self::confirm`]).
-    /// The wait ends if a confirmation is newer than `revision`, or if none arrives for
-    /// [`POLL_TIMEOUT`].
+    /// The poll's response can get lost, so the wait also ends in two other cases:
     ///
-    /// Set `expects_confirmations` if confirmations are arriving. The poll may then stay open for
-    /// minutes.
+    /// - [`Self::confirm`] reports a newer revision. An announcer calls it when the daemon renews
+    ///   its key.
+    /// - `confirm` is not called for [`POLL_TIMEOUT`].
+    ///
+    /// Set `expects_confirmations` if `confirm` is being called regularly. The poll may then stay
+    /// open for minutes.
     async fn wait_for_change(&self, daemon: &Client, revision: u64, expects_confirmations: bool) {
         let mut confirmations = self.confirmations.subscribe();
         let confirming = async {

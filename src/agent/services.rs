@@ -74,7 +74,7 @@ impl LocalService {
 /// maximum of their states.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ServiceReturn {
-    /// No announcer runs.
+    /// The service has no running announcer.
     Stopped,
     Stopping,
     Complete,

@@ -206,8 +206,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             self.removal = None;
 
             // The watch on the key has ended, and restarting it requires the current store index.
-            // Stop delegating the key's renewals to the local daemon, so that the announcer next
-            // reads the key itself and learns that index.
+            // Make the announcer do its next renewal itself instead of through the local daemon,
+            // because it then reads the key and learns that index.
             self.sharing.end();
             if is_removed {
                 sleep_until(self.next_reaction).await;
@@ -361,12 +361,14 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         Ok(())
     }
 
-    /// Fetches the host's drain state before the service is announced. Fails if the host is drained
-    /// or the state is unknown.
+    /// Checks that the service may be announced. Fails if the host is drained, or if its drain
+    /// state is unknown.
     ///
-    /// If the fetch fails, tests the connection to the cluster by reading the service's key, and
-    /// returns any error from that read. If the connection works, fetches once more. If that fetch
-    /// fails too, uses the last known drain state.
+    /// If the drain state cannot be fetched, tests the connection by reading the service's key:
+    ///
+    /// - If the read fails too, returns the read's error.
+    /// - If the read succeeds, tries the fetch once more, and falls back to the last known drain
+    ///   state.
     async fn check_drain(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
         let limit = self.parts.entry.request_timeout();
         let mut checked = self.parts.drain.check(limit).await;

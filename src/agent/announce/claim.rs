@@ -3,15 +3,16 @@
 //! During a restart, the old and the new announcer may briefly run at once with the same key. The
 //! key belongs to the announcer that wrote it last, and the other neither renews nor removes it.
 
-/// The smallest jump of the v2 index or v3 revision that a restore from backup is assumed to cause.
-/// A restore derives the new number from the clock, at this rate per second or more.
+/// The minimum amount by which a restore from backup is assumed to advance the v2 index or v3
+/// revision. A restore derives the new number from the clock, counting at least this much per
+/// second.
 ///
-/// After a restore, an announcer takes its key over if the key's last write lags the store's index
-/// by at least this much. Such a key probably came from the backup. In a busy cluster, it may
-/// instead belong to another running announcer, which then writes it again at once.
+/// After a restore, a key whose last write is this far behind the store's index probably came from
+/// the backup, so the announcer takes the key over. In a busy cluster, the key may instead belong
+/// to another running announcer, which then writes it again at once.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
-/// The state in which an announcer finds its key when it reads it.
+/// The state of the announced key at a read: whether it exists, and who wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
     Missing,
@@ -43,12 +44,12 @@ impl StorePosition {
         earlier.cluster_id.is_some() && earlier.cluster_id != self.cluster_id
     }
 
-    /// Returns whether the key's current version comes from a backup that was restored after
-    /// `earlier` was recorded. Such a version looks like another announcer's write, but nobody
-    /// renews it.
+    /// Returns whether a restore from backup has brought back an old version of the announced key
+    /// since the `earlier` read or write. That version looks like another announcer's write, but
+    /// nobody renews it.
     ///
-    /// Returns false if the key already had this version at `earlier`, or if the version was
-    /// written after the restore. In both cases, its writer may still be running.
+    /// Returns false if the version was already there at `earlier`, or was written after the
+    /// restore. In both cases, the announcer that wrote it may still be running.
     pub(super) fn is_revived_since(&self, earlier: &Self) -> bool {
         // A restore makes the store index jump ahead. So if the index of the key's last write is
         // far below the current index, assume that the write came from the backup.
@@ -81,8 +82,8 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
-    /// Returns whether this announcer has written the key. An announcer must write the key once
-    /// before it may renew the key, to take over from any previous announcer.
+    /// Returns whether this announcer has written the key. That write takes the key over from any
+    /// previous announcer, so it must precede the first renewal.
     pub(crate) fn is_made(&self) -> bool {
         self.is_made
     }
@@ -101,9 +102,9 @@ impl Claim {
             Found::Shared(ttl) => {
                 self.shared_ttl = self.shared_ttl.max(ttl);
 
-                // Another announcer has written the key. Take the key over once its remaining TTL
-                // has fallen to half of the highest TTL seen. A running announcer would have
-                // renewed it after a third of the TTL.
+                // Another announcer has written the key, and renews it after a third of its TTL. If
+                // half of the TTL has passed, assume that the announcer is gone, and take the key
+                // over. The highest TTL seen serves as the estimate of the full TTL.
                 let is_abandoned = ttl <= self.shared_ttl / 2;
                 if is_abandoned {
                     Some(Action::Write)
@@ -124,8 +125,9 @@ impl Claim {
         }
     }
 
-    /// Returns a message for the case that this announcer withdraws its service, but leaves the key
-    /// in place because someone else has written it. Returns `None` in all other cases.
+    /// Returns a message that explains why this announcer leaves `key` in place when it withdraws
+    /// its service: someone else has written the key. Returns `None` if `found` shows no other
+    /// writer.
     pub(crate) fn describe_left(&mut self, key: &str, found: Found) -> Option<String> {
         let highest = std::mem::take(&mut self.shared_ttl);
         match found {

@@ -41,7 +41,8 @@ pub(crate) struct Thresholds {
     pub(crate) successes: u64,
 }
 
-/// The intervals between health checks. They apply only after the service has first become healthy.
+/// The intervals between health checks. Until the service first becomes healthy,
+/// `STARTING_INTERVAL` is used instead.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckIntervals {
     pub(crate) regular: Duration,

@@ -10,7 +10,8 @@ use super::claim::{Found, StorePosition};
 use crate::api::Api;
 use crate::client::{Client, v3};
 
-/// The upper limit on the timeout of one request to the cluster.
+/// The maximum timeout of an announcer's requests. `Entry::request_timeout` chooses a shorter
+/// timeout if the key's TTL is short.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The key that an announcer writes, with its value and timing settings.
@@ -85,8 +86,8 @@ pub(super) trait Keyspace<'a>: Sized {
     /// Returns the cluster id and store index seen at the last read or write of the key.
     fn sighting(&self) -> StorePosition;
 
-    /// Returns the index or revision at which the key was last written or removed. If the announcer
-    /// learned of the change by reading the key, the result may be higher than the true value.
+    /// Returns the index or revision at which the key was last written or removed. After a read of
+    /// the key, the result may be the store's index at that read instead, which can be higher.
     fn changed_at(&self) -> u64;
 
     fn client(&self) -> &Arc<Client>;

@@ -21,7 +21,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A watch on the local files with which hooks keep one service unannounced during a change.
 pub(super) struct LeaseWatch<'a> {
-    /// The directory of the lease files, or `None` on a host without a daemon.
+    /// The directory of the files with which hooks suspend announcements, or `None` on a host
+    /// without a daemon.
     directory: Option<PathBuf>,
     entry: Entry<'a>,
     unit: Option<&'a str>,

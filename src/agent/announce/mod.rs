@@ -6,8 +6,8 @@
 //! - `sharing` renews the key in one batch with the host's other keys.
 //! - `settling` waits until the hooks that read the key have applied each change.
 //! - `status` reports the announcer's state.
-//! - [`withhold`] lets a hook withdraw a service temporarily, by writing a lease file.
-//! - `lease_watch` watches those lease files.
+//! - [`withhold`] lets a hook withdraw a service temporarily, by writing a local file.
+//! - `lease_watch` watches those files.
 //! - `stop` asks systemd why the process is being stopped.
 //!
 //! These modules do no I/O:

@@ -9,7 +9,8 @@ const LINE_BYTES_MAX: usize = 200;
 /// The last non-blank line of a stream.
 #[derive(Debug, Default)]
 pub(crate) struct LastLine {
-    /// The start of the line. One byte beyond [`LINE_BYTES_MAX`] is kept, to detect truncation.
+    /// The line's first bytes: up to [`LINE_BYTES_MAX`], plus one more to detect that the line is
+    /// too long.
     bytes: Vec<u8>,
     has_ended: bool,
 }

@@ -14,8 +14,8 @@ use crate::client::renewal::RenewalResponse;
 use crate::client::{Client, clean_key};
 use crate::fleet::renewal::{Renewal, RenewalReceipt};
 
-/// The number of renewals that an announcer sends directly after a server reports that it does not
-/// support batched renewals. The announcer then tries batching again, in case the server was
+/// The number of renewals for which an announcer skips batching, once a server has reported that
+/// batching is unsupported. The announcer then tries batching again, in case the server was
 /// upgraded.
 const UNSUPPORTED_RENEWALS: u32 = 10;
 
@@ -43,13 +43,14 @@ impl SharedRenewal {
         }
     }
 
-    /// Makes the announcer send the next renewal directly, instead of in the daemon's batch.
+    /// Makes the announcer send its key's next TTL renewal itself, instead of through the local
+    /// daemon's batch.
     pub(super) fn end(&mut self) {
         self.index = None;
     }
 
-    /// Takes the time of the next renewal, as scheduled in the local daemon's last response.
-    /// Returns `None` if no new time has arrived since the last call.
+    /// Returns the time of the key's next renewal, as scheduled by the local daemon. Returns `None`
+    /// if the daemon has sent no new time since the last call.
     pub(super) fn take_due(&mut self) -> Option<Instant> {
         self.due.take()
     }

@@ -33,7 +33,8 @@ pub(super) struct Key<'a> {
     /// Whether the server that stored the key supports TTL refreshes. On etcd 0.4, a refresh
     /// request would erase the key's value.
     can_refresh: bool,
-    /// The `modifiedIndex` of the key when it was last read or written; none if the user may not read it.
+    /// The key's `modifiedIndex` at the last read or write. `None` if the announcer's user lacks
+    /// permission to read the key.
     modified_index: Option<u64>,
     /// The index of the store at the last read or write.
     index: u64,

@@ -24,19 +24,18 @@ use crate::client::{Client, LocalDaemon};
 use crate::fleet::report::{Item, digest, to_json};
 use crate::host::{atomic_file, stderr};
 
-/// The directory for the files with which hooks tell announcers to withdraw services, if the daemon
-/// runs as the packaged systemd service.
+/// The directory for the files with which hooks tell announcers to withdraw services. Used only if
+/// the daemon runs as the packaged systemd service.
 ///
-/// In other setups, the files go beside the daemon's socket. The package's socket directory is
-/// unsuitable, because it belongs to the `etcd` user and is removed when the daemon stops.
+/// Other setups keep these files in the directory of the daemon's socket. The package cannot,
+/// because its socket directory belongs to the `etcd` user and is removed when the daemon stops.
 const PACKAGED_DIRECTORY: &str = "/run/etcd-withhold";
 
 const EXTENSION: &str = "lease";
 const FORMAT: u32 = 1;
 
-/// The time after which a hook's request to keep services withdrawn (its lease file) expires unless
-/// renewed. It exceeds `RestartSec` of the systemd units that run hooks, so that the request
-/// outlasts a restart of the hook.
+/// The TTL of the file with which a hook keeps its services withdrawn. It exceeds `RestartSec` of
+/// the systemd units that run hooks, so that the services stay withdrawn while the hook restarts.
 const LEASE_TTL: Duration = Duration::from_secs(15);
 
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
@@ -55,7 +54,8 @@ pub(crate) struct Selection {
 /// announcers read, and that expires unless the guard renews it. Dropping the guard allows the
 /// services to be announced again.
 pub(crate) struct Withholding {
-    /// The lease file, which a background task renews. `None` once the lease has ended, or on a host without a daemon.
+    /// The file that tells announcers to keep the services withdrawn. A background task renews it.
+    /// `None` on a host without a daemon, or once this guard is dropped or abandoned.
     file: Arc<Mutex<Option<LeaseFile>>>,
 }
 
@@ -80,9 +80,9 @@ impl Withholding {
     /// Writes the file that tells announcers not to announce the selected services. Replaces any
     /// earlier file of this hook.
     ///
-    /// Even with an empty `selection`, the file tells announcers that a turn is in progress. If the
-    /// hook's command then stops an announcer during a cluster outage, the announcer tries for
-    /// longer to remove its key.
+    /// The file is useful even with an empty `selection`, because it tells announcers that a turn
+    /// is in progress. An announcer that is stopped during a turn waits longer for an unreachable
+    /// cluster, in order to remove its key.
     ///
     /// # Errors
     ///
@@ -151,8 +151,8 @@ pub(crate) fn release(client: &Client, hook: &str) {
     }
 }
 
-/// Returns whether the service's announcer obeys the lease files with which hooks suspend
-/// announcements. Announcers up to release 0.3.0 do not.
+/// Returns whether a hook can make the service's announcer withdraw the service, by writing a
+/// `LeaseFile`. Announcers of release 0.3.0 and older ignore those files.
 pub(crate) fn is_supported_by(service: &Item) -> bool {
     service.announcer.is_some()
 }
@@ -176,8 +176,8 @@ pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
     })
 }
 
-/// Reads the files in `directory` with which hooks keep services from being announced, sorted by
-/// hook name. Skips invalid and expired files.
+/// Reads the files that hooks have written to `directory` to keep services from being announced.
+/// Skips invalid and expired files, and sorts the rest by hook name.
 pub(super) fn list_leases(directory: &Path) -> Vec<Lease> {
     if !is_protected_directory(directory) {
         return Vec::new();
@@ -232,7 +232,7 @@ impl LeaseFile {
             expires_at: read_monotonic_seconds() + LEASE_TTL.as_secs(),
         };
 
-        // Make the lease file world-readable, because an announcer may run as another user
+        // Make the file world-readable, because the announcers that read it may run as another user
         // (systemd's `User=`).
         let path = to_path(&self.directory, &self.hook);
         create_directory(&self.directory)
@@ -247,8 +247,8 @@ impl LeaseFile {
     }
 }
 
-/// Periodically rewrites `file`, with which a hook keeps its services withdrawn. Announcers would
-/// otherwise ignore the file as expired. Returns once the hook has set `file` to `None`.
+/// Periodically rewrites `file`, which tells announcers to keep a hook's services withdrawn.
+/// Without these rewrites, the file would expire. Returns once the hook has set `file` to `None`.
 async fn renew(file: Arc<Mutex<Option<LeaseFile>>>) {
     loop {
         sleep(RENEWAL_INTERVAL).await;
@@ -278,7 +278,8 @@ fn create_directory(directory: &Path) -> io::Result<()> {
 }
 
 fn remove_lease(directory: &Path, hook: &str) {
-    // Ignore a failure, because a leftover lease is no longer renewed and expires by itself.
+    // Ignore a failure, because announcers disregard a leftover file once it expires, and the hook
+    // no longer renews it.
     let _ = fs::remove_file(to_path(directory, hook));
 }
 

@@ -35,7 +35,6 @@ pub(crate) struct CheckoutHook {
 pub(crate) enum CheckoutError {
     #[error("cannot read {0}: {1}")]
     Unreadable(String, io::Error),
-    /// The hook file at this path is invalid.
     #[error("{}", format_problems(.0, .1))]
     Invalid(String, Vec<Problem>),
     /// A hook that is stored in a key is invalid. Holds the key's name and the error.
@@ -50,8 +49,8 @@ pub(crate) enum CheckoutError {
 }
 
 impl CheckoutHook {
-    /// Loads a hook from a YAML file. Unlike a hook that runs on a host, the file may belong to any
-    /// user.
+    /// Loads a hook from a YAML file. Accepts a file of any owner, whereas a host checks the owner
+    /// before it runs a hook.
     pub(crate) fn from_file(path: &Path) -> Result<Self, CheckoutError> {
         let origin = path.display().to_string();
         let bytes = if path.is_file() {

@@ -16,8 +16,8 @@ pub(crate) enum Coverage {
     /// The descendants of the watched v3 key are readable, but the key itself is not. This is
     /// normal for a user whose permission is for the prefix `key/`.
     Prefix,
-    /// The watched v3 key `/a` and the prefix `/a/` are each readable, but a single range that
-    /// spans both is not. That range also contains siblings such as `/a-b`. The hook therefore
+    /// The watched v3 key, say `/a`, and the prefix `/a/` are both readable. A single range that
+    /// spans both is not, because it also contains siblings such as `/a-b`. The hook therefore
     /// reads only the keys below `/a/`.
     Below,
     /// Only the watched v3 key is readable, without its descendants.
@@ -27,8 +27,8 @@ pub(crate) enum Coverage {
 }
 
 impl Coverage {
-    /// Returns whether to warn that the hook cannot read all of its keys. Returns false for
-    /// `Prefix`, because v3 permissions normally cover `key/` but not `key` itself.
+    /// Returns whether to warn that the hook cannot read all of its keys. `Prefix` needs no
+    /// warning, because it is normal for a v3 permission to cover `key/` but not `key` itself.
     pub(super) fn is_partial(self) -> bool {
         !matches!(self, Self::Whole | Self::Prefix)
     }

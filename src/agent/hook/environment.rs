@@ -1,4 +1,4 @@
-//! The environment variables that describe a change, or the hook, to a command.
+//! Builds the environment variables for a hook's command, such as `ETCD_WATCH_KEY`.
 
 use std::path::Path;
 

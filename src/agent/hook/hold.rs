@@ -44,8 +44,8 @@ pub(super) fn report(
     print: PrintLine,
 ) {
     let before = notify.update(name, |status| {
-        // If `hold` is set, the cluster was replaced. Clear the hook's store index, because it
-        // refers to the old cluster.
+        // A hook is paused (`hold` is set) only if its cluster was replaced. Clear the hook's store
+        // index then, because it refers to the old cluster.
         if hold.is_some() {
             status.index = None;
         }
@@ -53,9 +53,9 @@ pub(super) fn report(
     });
 
     let Some(hold) = hold else {
-        // The hook is not paused, so remove any marker file that `etcdctl hook accept` wrote to
-        // resume it. Ignore errors, because a leftover marker approves only the cluster that it
-        // names.
+        // The hook is not paused, so remove any marker file with which `etcdctl hook accept` told
+        // it to follow a replacement cluster. Ignore errors: the marker names one cluster, so a
+        // leftover cannot approve a later replacement.
         let _ = fs::remove_file(state.with_extension(ACCEPT));
         if before.is_some() {
             print(Some(name), "no longer held; following the cluster");

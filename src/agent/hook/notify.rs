@@ -63,7 +63,8 @@ impl Notify {
         Self { publisher, ..self }
     }
 
-    /// Marks all hooks as not running and publishes the final status. `is_stopped` means that the exit was requested.
+    /// Marks all hooks as not running and publishes the final status. `is_stopped` is true if this
+    /// process was asked to exit. If it is false, the hooks are reported as dead.
     pub(super) async fn finish(&self, is_stopped: bool) {
         for (name, status) in self.hooks.borrow_mut().iter_mut() {
             status.process = None;
@@ -167,9 +168,9 @@ impl Notify {
             return;
         };
 
-        // If another process wrote the status file, overwrite it now instead of at the next
-        // periodic report. Only the holder of the hook's lock may overwrite that file, and the hook
-        // may stop and release the lock before the next report.
+        // If another process wrote the status file, overwrite it now, because doing so requires the
+        // hook's lock. By the next periodic report, the hook may have stopped and released the
+        // lock.
         let path = directory.join(format!("{name}{EXTENSION}"));
         let is_foreign = status::read(&path).is_some_and(|status| status.is_foreign());
         if is_foreign && let Some(status) = self.hooks.borrow().get(name) {

@@ -27,15 +27,15 @@ pub(crate) fn raise_open_files() {
     }
 }
 
-/// Calls `spawn` with the open-file limit temporarily lowered to its value at startup, so that the
-/// child inherits that value. This process runs with a raised limit, which harms programs that use
-/// `select` or close every possible descriptor.
+/// Calls `spawn` with the open-file limit temporarily lowered to its value at startup. This process
+/// runs with a raised limit. A child should not inherit that, because a high limit harms programs
+/// that use `select` or close every possible descriptor.
 ///
-/// Keeps the raised limit if lowering it would leave this process too few free descriptors. Calls
-/// cannot race, because all commands are spawned on one thread.
+/// The limit stays raised if lowering it would leave this process too few free descriptors.
 ///
-/// Setting the limit only in the child would need either `pre_exec`, which is unsafe, or a wrapper
-/// program, which would hide spawn errors.
+/// The change affects the whole process, but calls cannot race, because all commands are spawned on
+/// one thread. Setting the limit only in the child would need either `pre_exec`, which is unsafe,
+/// or a wrapper program, which would hide spawn errors.
 pub(super) fn with_original_limit<T>(spawn: impl FnOnce() -> T) -> T {
     let is_lowered = lower_limit().is_some();
     let child = spawn();

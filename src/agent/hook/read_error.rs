@@ -84,7 +84,7 @@ impl ReadError {
         }
     }
 
-    /// Returns whether no member can serve the request at present.
+    /// Returns whether the error means that the cluster is temporarily unavailable.
     pub(super) fn is_unavailable(&self) -> bool {
         match self {
             Self::Client(error) => error.fault() == Fault::Unavailable,

@@ -174,9 +174,9 @@ struct RunningHook {
 impl RunningHook {
     /// Asks the hook to stop, because it was removed or is replaced by the `next` version.
     fn stop(&self, next: Option<&Hook>) {
-        // Let a state hook that is defined in a key finish its current change, including any
-        // rollback (`Retiring`). That is unnecessary if `next` writes all of the same files,
-        // because `next` can then take over the change.
+        // If this is a state hook that is defined in a key, let it finish its current change or
+        // rollback before it stops (`Stage::Retiring`). That is unnecessary if the new definition,
+        // `next`, writes all of the same files, because it can then take over the change.
         let can_hand_over = next.is_some_and(|next| {
             let writes = |dest| next.templates.iter().any(|template| &template.dest == dest);
             next.is_by_state()
@@ -201,7 +201,8 @@ impl RunningHook {
 
 struct Service {
     set: HookSet,
-    /// Whether the whole process exits when a hook ends with an error.
+    /// Whether this process was started for exactly one named hook. If so, the process exits when
+    /// that hook ends with an error.
     is_single: bool,
     connection: Connection,
     /// The connection for hooks that are defined in keys. It uses only endpoints at which the

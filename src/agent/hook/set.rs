@@ -19,7 +19,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The selection of hooks that this process runs, and the directories that they use.
 pub(crate) struct HookSet {
-    /// The directory of the hook files.
     pub(crate) directory: PathBuf,
     /// The names of the hooks to run; `None` for all hooks in the directory.
     pub(crate) names: Option<Vec<String>>,

@@ -25,7 +25,8 @@ impl Subject {
         keys.map(|key| Self { key, ..*self }).collect()
     }
 
-    /// Returns whether a watch of this subject reports changes to `key`, which must be in the store's canonical form.
+    /// Returns whether `key` is among the watched keys. In v2, a recursive watch excludes hidden
+    /// descendants, whose names start with `_`. `key` must be normalized.
     pub(crate) fn has_key(&self, key: &str) -> bool {
         let below = key.strip_prefix(self.key.trim_end_matches('/'));
         let is_visible =
@@ -33,7 +34,7 @@ impl Subject {
         key == self.key || self.recursive && below.is_some_and(is_visible)
     }
 
-    /// Returns the watched key, formatted for display.
+    /// Returns the watched key for display, with the prefix `v3:` if it is a v3 key.
     pub(crate) fn label(&self) -> String {
         self.api.label(&self.key)
     }

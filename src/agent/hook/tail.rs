@@ -43,8 +43,8 @@ impl OutputTail {
         text[by_lines.max(by_bytes)..].to_owned()
     }
 
-    /// Copies data from `pipe` to `sink`. Returns when the pipe is closed, or shortly after the
-    /// command has ended.
+    /// Copies a command's output from `pipe` to `sink`, and keeps its last bytes in this buffer.
+    /// Returns when the pipe is closed, or shortly after the command has ended.
     pub(super) async fn relay(
         &self,
         pipe: Option<impl AsyncRead + Unpin + TryInto<Stdio, Error = io::Error>>,

@@ -15,8 +15,8 @@ use crate::util::user_file::excerpt;
 /// The maximum number of distinct warnings per hook. Further warnings are dropped.
 const WARNINGS_MAX: usize = 100;
 
-/// The interval at which a hook rechecks its permissions while it may read only some of its watched
-/// keys.
+/// The interval at which a hook rechecks its permissions while it lacks read access to some of its
+/// watched keys.
 const RECHECK_AFTER: Duration = Duration::from_secs(3);
 
 /// The v3 keys that a hook watches, as read at one revision.
@@ -47,7 +47,7 @@ impl Warnings {
         }
     }
 
-    /// Returns the warnings added since the snapshot `earlier` was taken.
+    /// Returns the warnings that were added after `earlier` was cloned from this list.
     pub(crate) fn since(&self, earlier: &Self) -> &[String] {
         self.0.get(earlier.0.len()..).unwrap_or_default()
     }
@@ -184,14 +184,14 @@ pub(super) fn to_index(revision: i64) -> u64 {
     revision.try_into().unwrap_or(0)
 }
 
-/// Returns the first of these ranges that the user may read:
+/// Returns the first of these ranges that the user may read, or range 2 if none is readable:
 ///
 /// 1. The watched key with its descendants.
 /// 2. Only the descendants.
 /// 3. Only the watched key.
 ///
-/// For the key `/a`, range 1 needs more than permission for the prefix `/a/`. It also contains `/a`
-/// itself, and siblings such as `/a-b` that sort between `/a` and `/a/`.
+/// For example, if the watched key is `/a`, permission for the prefix `/a/` allows only range 2.
+/// Range 1 also contains `/a` itself, and siblings such as `/a-b` that sort between `/a` and `/a/`.
 async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest, Coverage), Error> {
     let [exact, below] = to_ranges(subject);
     if !subject.recursive {
@@ -253,9 +253,8 @@ async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> 
 /// returns an error that ends the watch. Polls, because the server does not notify a watch of new
 /// permissions.
 ///
-/// If a poll confirms that `known` is still `Whole` or `Prefix`, stops polling and never returns.
-/// The user can then already read all that a hook normally needs, so there is no further permission
-/// to wait for.
+/// With `Whole` or `Prefix` coverage, the user can already read all that a hook normally needs.
+/// Once a poll has confirmed such a `known`, this function stops polling and never returns.
 async fn wait_for_permission_change(
     client: Arc<Client>,
     subject: Subject,
@@ -276,15 +275,15 @@ async fn wait_for_permission_change(
     }
 }
 
-/// A watch on a hook's v3 keys. Before it starts, it finds out which range of those keys the user
-/// may read.
+/// A watch on a hook's v3 keys. In the `Starting` state, it finds out which key range the hook's
+/// user may read, and it then watches only that range.
 pub(super) enum RangeWatch {
     Starting(BoxFuture<'static, Result<Self, Error>>),
     Running(Box<RunningWatch>),
     Failed(Error),
 }
 
-/// A started v3 watch over the key range that the user may read.
+/// A v3 watch on a hook's keys. It covers only the keys that the hook's user may read.
 pub(super) struct RunningWatch {
     client: Arc<Client>,
     subject: Subject,

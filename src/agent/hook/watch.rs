@@ -76,8 +76,8 @@ impl Watch {
         }
     }
 
-    /// Returns whether this watch covers a different key range than the latest read of the keys,
-    /// whose range is `listed`.
+    /// Returns whether this watch's key range differs from `listed`, the range that the latest read
+    /// of the keys covered.
     ///
     /// A v3 read or watch covers only the range that the user may read. If the user gains a
     /// permission, a new read covers more keys, but a running watch keeps its original range.

@@ -20,8 +20,10 @@ use super::{CODE_SIGNALLED, LockError, Signals, clock};
 use crate::agent::drain::DrainWatch;
 use crate::host::stderr;
 
-/// The polling interval for two events that send this process no signal: a child of the locked
-/// command exits, or the shell's `fg` brings this process to the foreground.
+/// The polling interval for two events that send this process no signal:
+///
+/// - A child of the command that runs under the lock exits.
+/// - The shell's `fg` brings this process to the foreground.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The time that the command's remaining child processes get to clean up, after SIGINT or SIGQUIT

@@ -43,7 +43,8 @@ pub(super) struct QueueNode<'c> {
     key: String,
     /// The node's value, which is unique to this process.
     value: String,
-    /// A replacement for `value` that the cluster has not yet confirmed as written.
+    /// The new value that renewals try to write to the node. It replaces `value` once the write is
+    /// confirmed.
     unconfirmed: Option<String>,
     /// Whether the server supports TTL-only refreshes, which succeed even while an alarm blocks writes.
     can_refresh: bool,
@@ -137,10 +138,10 @@ impl<'c> QueueNode<'c> {
 
         loop {
             if now() >= self.renew_at {
-                // Give `renew` time to try. It gives up shortly before `deadline`, the earliest
-                // time at which this process's queue key may expire. If a leader election delayed
-                // the key's creation, that time may already be close. Postponing it is safe,
-                // because the lock is not held yet.
+                // Extend `deadline`, the earliest time at which this process's queue key may
+                // expire, because `renew` gives up shortly before it. If a leader election delayed
+                // the key's creation, `renew` could otherwise give up without trying. Extending is
+                // safe, because the lock is not held yet.
                 self.deadline = self.deadline.max(now() + self.ttl / 2);
                 self.renew().await?;
             }

@@ -18,20 +18,20 @@ use crate::host::stderr;
 use crate::proto::{KeyValue, RangeRequest, SortOrder, SortTarget};
 use crate::util::backoff::Backoff;
 
-/// The backoff for polling the lock of the same name in the other keyspace (v2 or v3). The two
-/// locks exclude each other, so the process at the head of one lock's queue must also wait until
-/// the other lock is free.
+/// The backoff for polling a lock in the keyspace (v2 or v3) that this process does not use. A v2
+/// lock and a v3 lock of the same name exclude each other, so a process that is first in line for
+/// one must also wait until the other is free.
 const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// The timeout for reading a lock's v2 and v3 queues. It is longer than a member's own timeout for
 /// a request during a leader election.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The number of consecutive failed attempts to check a lock in the other keyspace (v2 or v3),
-/// after which the error is shown to the user.
+/// The number of consecutive failures to check a lock in the other keyspace (v2 or v3) at which the
+/// error is shown to the user.
 ///
-/// If a process wants a v3 lock and still cannot connect to the v2 API by then, it may assume that
-/// the server has only the v3 API.
+/// After this many failures, a process that wants a v3 lock and cannot connect to the v2 API may
+/// assume that the server has only the v3 API.
 const FAILURES_MAX: u32 = 5;
 
 /// A failure to read the lock's queue in the other keyspace (v3 for a v2 lock, and vice versa).
@@ -96,9 +96,9 @@ impl Rivals {
     /// linearizable read. Returns the next step for `contender`. Sleeps before returning
     /// [`Turn::Wait`].
     ///
-    /// For a v3 lock, the caller must check between calls that the v3 API still responds. If
-    /// connections to the v2 API keep failing, this method may conclude that the endpoint has no v2
-    /// API, and let the job run. Only the caller's check can tell that case from an outage.
+    /// For a v3 lock, this method may take repeated connection failures to mean that the server has
+    /// no v2 API, and let the job run. An outage causes the same failures. To rule that out, the
+    /// caller must check between calls that the v3 API still responds.
     pub(crate) async fn check(&mut self, contender: &Contender) -> Turn {
         let read = self.read_anywhere().await;
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
@@ -212,9 +212,11 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
         Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
             return Ok(Vec::new());
         }
-        // A refusal without a store index comes from etcd 3 with its v2 API turned off, so nobody
-        // can hold a v2 lock. A refusal with an index comes from oxetcd, and is treated as an
-        // error, because a v2 lock may still be held through another endpoint.
+        // The server does not support the v2 request. If the response has no store index, the
+        // server is etcd 3 with its v2 API turned off, so nobody can hold a v2 lock.
+        //
+        // A response with an index comes from oxetcd, where a v2 lock may still be held through
+        // another endpoint. The next arm treats that case as an error.
         Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
             return Ok(Vec::new());
         }
@@ -325,9 +327,10 @@ fn list_prefixes(name: &str) -> Vec<String> {
 }
 
 /// Returns whether `found` is the key of another process that holds or waits for the lock. Such a
-/// key is `prefix` followed by its lease ID in hex, so ordinary data and nested locks do not match.
+/// key consists of `prefix` and the key's lease ID in hex, so ordinary data and nested locks do not
+/// match.
 ///
-/// If the lock's holder has started this process, ignores the holder's key, because waiting for it
+/// Ignores the key of a lock holder that has started this process, because waiting for that holder
 /// would deadlock.
 fn is_contender(found: &KeyValue, prefix: &str) -> bool {
     found.lease != 0

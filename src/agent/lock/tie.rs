@@ -13,9 +13,9 @@
 
 use crate::agent::hook::Api;
 
-/// The marker with which a process yields a lock to processes that wait for the same lock in the
-/// other keyspace (v2 or v3). The process writes the marker and their IDs into its own key's value,
-/// as in `after=12,34`.
+/// The marker that a process writes into its lock key's value to let other processes go first, as
+/// in `after=12,34`. The IDs identify processes that want the same lock in the other keyspace (v2
+/// or v3).
 const NOTE: &str = "after=";
 
 /// The process at the head of a lock's queue in one keyspace. A v2 lock and a v3 lock of the same
@@ -34,9 +34,9 @@ pub(crate) struct Contender {
 pub(crate) enum Turn {
     Run,
     Wait,
-    /// Let the processes that want the same lock in the other keyspace go first. The string has the
-    /// form `after=<ids>`, and tells those processes that they may run. The caller must prepend it
-    /// to the value of its own queue key, and then wait.
+    /// Let the processes that want the same lock in the other keyspace (v2 or v3) go first. Holds a
+    /// marker with their IDs, such as `after=12,34`. The caller must prepend the marker to the
+    /// value of its queue key, where those processes read it, and then wait.
     Yield(String),
 }
 

@@ -1,5 +1,5 @@
-//! Ends the drain and releases the lock of a reboot. This happens once the host has booted, or
-//! after `etcdctl reboot` was killed.
+//! Cleans up after a reboot, by ending the host's drain and releasing the reboot lock. Also runs if
+//! `etcdctl reboot` was killed.
 
 use std::time::{Duration, Instant};
 
@@ -19,8 +19,9 @@ use crate::fleet::rollout::Cause;
 /// The maximum wait for the services to be announced again after a cancelled reboot.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Completes the pending reboot: waits until it is safe to end the host's drain and release the
-/// cluster's reboot lock, and then does both.
+/// Completes the pending reboot: ends the drain that the reboot began, waits until the host is back
+/// in service, and then releases the cluster's reboot lock. If the host has not rebooted yet,
+/// cancels the reboot if that is still possible.
 pub(crate) async fn finish(session: &impl RebootSession) -> Result<(), RebootError> {
     let mut progress = Progress::default();
     let boot = system::read_boot_id().await?;
@@ -130,9 +131,9 @@ async fn advance(
     }
 }
 
-/// Describes why the re-announced service `key` does not count as back yet. Either a hook, such as
-/// a load balancer's, has not applied the announcement, or the service's `stop-delay` has not
-/// elapsed.
+/// Describes what the reboot still waits for after the service `key` has been announced again. That
+/// is either a hook, such as a load balancer's, that has yet to apply the announcement, or the end
+/// of the service's `stop-delay`.
 fn describe_settling(key: &str, services: &[Item]) -> String {
     let follower = services
         .iter()

@@ -24,11 +24,13 @@ use crate::fleet::report::{DEAD, Items, NOT_RUNNING, Role};
 use crate::fleet::rollout::advice::{format_command, format_override, format_release};
 use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, QueueStatus, Verdict};
 
-/// The initial time that a drained host waits for a failing hook, such as a load balancer's, to
-/// drop the host's services before a reboot. After this time, the host ends its drain and tries the
-/// reboot again.
+/// The initial limit on how long a reboot waits for a failing hook.
 ///
-/// The time doubles with each attempt, up to `FOLLOWER_GRACE_MAX`. The drain itself may be what
+/// Before a reboot, the host is drained, and hooks such as a load balancer's must apply the
+/// withdrawal of its services. If one of those hooks is still failing at this limit, the host ends
+/// the drain and starts a new attempt.
+///
+/// The limit doubles with each attempt, up to `FOLLOWER_GRACE_MAX`. The drain itself may be what
 /// makes the hook fail, and frequent attempts would then make the services flap.
 const FOLLOWER_GRACE_MIN: Duration = Duration::from_secs(5);
 const FOLLOWER_GRACE_MAX: Duration = Duration::from_secs(80);
@@ -55,15 +57,14 @@ struct Reboot<'a, S> {
     /// The locked file that records the pending reboot, or `None` while this process does not hold the file lock.
     record: Option<PendingFile>,
     pending: Option<Pending>,
-    /// The time from which the drain's timeouts count: when this process first saw that the host is
-    /// drained. A cluster outage restarts the timeouts, because announcers cannot withdraw their
-    /// keys during an outage.
+    /// The time at which this process first saw that the host is drained. The drain's timeouts
+    /// count from this time. It is reset during a cluster outage, because announcers cannot
+    /// withdraw their keys then.
     drained_at: Option<Instant>,
     /// The reason why this reboot waits in the cluster's queue, and the time at which that reason first appeared.
     queued: Option<(Obstacle, Instant)>,
-    /// How long the reboot waits for a failing hook that watches this host's services, such as a
-    /// load balancer's hook. If the hook does not recover in time, this reboot attempt is
-    /// cancelled.
+    /// The time allowed for a failing hook, such as a load balancer's, to apply the withdrawal of
+    /// this host's services. After this time, the reboot attempt is cancelled and then retried.
     follower_grace: Duration,
     progress: Progress,
 }
@@ -135,9 +136,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     /// Asks the local daemon for this host's name and role.
     ///
-    /// First reads the reboot lock, only to fail early if the cluster does not respond yet. Without
-    /// that test, a daemon that is still starting and has no socket would be mistaken for a missing
-    /// daemon.
+    /// A daemon that is still starting may have no socket yet, and would look like a missing
+    /// daemon. So this function first fails if the cluster does not respond, which it tests by
+    /// reading the reboot lock.
     async fn identify(&mut self) -> Result<(), RebootFailure> {
         Lock::read(self.session.client()).await?;
 
@@ -280,13 +281,13 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 return Ok(Some(RebootPause::Restraint(reason)));
             }
             RebootStep::WaitFor(reason) if is_locked_out => {
-                // This host cannot take the reboot lock. If the cluster's reboot queue cannot see
-                // the cause, leave that queue, so that this host does not block the hosts behind
-                // it.
+                // This host cannot take the reboot lock. The cluster's reboot queue is separate
+                // from that lock, and knows hosts only by name. If no lock holder has a name, the
+                // queue cannot see that this host is blocked. Leave the queue in that case, so that
+                // this host does not hold up the hosts behind it.
                 //
-                // The queue knows hosts by name, so it cannot see the cause if no lock holder has a
-                // name. The lock is then either blocked by its `--max` limit, or held by locksmith
-                // (CoreOS's reboot manager), which records only a machine id.
+                // A lock without a named holder is either blocked by its `--max` limit, or held by
+                // locksmith (CoreOS's reboot manager), which records only a machine id.
                 if lock.holders.iter().all(|holder| holder.name.is_none()) {
                     self.leave_queue().await?;
                 }
@@ -377,9 +378,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
         let taken = lock.take(self.session.client(), &self.own).await;
         if matches!(taken, Err(RebootFailure::Fatal(_))) {
-            // Delete the pending-reboot file that `save` wrote above, so that no later step tries
-            // to release the lock. The lock was not taken, and releasing it would fail with the
-            // same error.
+            // Taking the reboot lock has failed permanently, so delete the pending-reboot file that
+            // `save` wrote above. If the file stayed, a later step would try to release the lock,
+            // and fail with the same error.
             self.forget()?;
         }
         taken?;
@@ -435,9 +436,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     /// Removes this host's reboot request from the cluster's queue. A request that stayed queued
     /// while the host cannot reboot would hold up other hosts.
     async fn leave_queue(&mut self) -> Result<(), RebootFailure> {
-        // The cluster drains a host when it grants the host's reboot. If this host is drained
-        // although `self.queued` is still set, the reboot was granted and the response was lost. Do
-        // not withdraw the request in that case.
+        // Withdraw the request only if this host is not drained. The cluster drains a host when it
+        // grants the reboot, so a drain means that the request is no longer waiting. `self.queued`
+        // can still be set then, if the response was lost.
         if let (Some(daemon), Some(_), None) = (&self.daemon, &self.queued, self.drained_at) {
             daemon.leave_queue().await?;
         }
@@ -445,12 +446,12 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(())
     }
 
-    /// Returns whether the local daemon has become available since this reboot attempt began. If
-    /// so, the caller asks the daemon for this host's name and role (`identify`) before it takes
-    /// the reboot lock.
+    /// Returns whether the caller must ask the local daemon for this host's name and role
+    /// (`identify`). That is needed if the daemon became available only after this reboot attempt
+    /// began.
     ///
-    /// Returns false if this attempt may already hold the lock, because a holder's identity must
-    /// not change.
+    /// Returns false if this attempt may already hold the reboot lock, because a holder's identity
+    /// must not change.
     fn has_new_daemon(&self) -> bool {
         self.daemon.is_none() && !self.is_revocable() && Daemon::find(self.session).is_some()
     }
@@ -543,15 +544,13 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     }
 }
 
-/// Describes the rollout turn on this host that the reboot must wait for, if any. Which turns count
-/// depends on whether turns and reboots share one queue (`has_shared_queue`, from cluster version 5
-/// on):
+/// Describes the rollout turn on this host that the reboot must wait for, if any.
 ///
-/// - Without the shared queue, any turn that the host holds counts.
-/// - With it, a turn counts only while its command is running.
+/// From cluster version 5 on, turns and reboots share one queue (`has_shared_queue`). If the reboot
+/// is about to enter that queue (`will_ask`), returns `None`, because the queue makes the reboot
+/// wait. Otherwise, only a turn whose command is running counts.
 ///
-/// Returns `None` if the reboot is about to enter the shared queue (`will_ask`), because the queue
-/// itself makes it wait for the turn.
+/// Below version 5, any turn that the host holds counts.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
     if records.has_shared_queue && will_ask {
         return None;

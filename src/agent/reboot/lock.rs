@@ -1,8 +1,8 @@
 //! Reads and changes the reboot lock.
 //!
 //! The lock is shared with locksmith, CoreOS's reboot manager, which drops unknown fields when it
-//! rewrites the lock. Each holder's name and kind are therefore stored in a separate key. One
-//! transaction updates both that key and the lock.
+//! rewrites the lock. A separate key therefore stores each holder's host name, and whether the
+//! holder is a worker. One transaction updates both that key and the lock.
 
 use std::sync::Arc;
 
@@ -106,8 +106,8 @@ impl Lock {
         self.write(client, Some(set)).await
     }
 
-    /// Removes `holder` from the reboot lock. Rewrites the lock's key even if `holder` is absent,
-    /// so that any in-flight attempt to take the lock fails its compare-and-swap.
+    /// Releases the reboot lock for `holder`. Rewrites the lock's key even if `holder` does not
+    /// hold the lock, so that any in-flight attempt to take the lock fails its compare-and-swap.
     pub(crate) async fn release(
         mut self,
         client: &Client,

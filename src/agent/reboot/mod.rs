@@ -38,7 +38,9 @@ use crate::host::systemd;
 /// The delay before the state of the host and cluster is read again.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The maximum wait for a watch event, after which the state is read again anyway.
+/// The maximum wait for a change of the reboot lock or the reboot queue, after which they are read
+/// again anyway. Also the time after which a reboot asks to overtake a host that is ahead of it in
+/// the queue but has not taken its turn.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout for the requests of one step of a reboot.
@@ -52,7 +54,8 @@ pub(crate) trait RebootSession {
     /// Creates a client that uses this session's settings, but connects only to `address`.
     fn connect(&self, address: Address) -> Client;
 
-    /// Lists the voting members. Probes their health only if `checks` is set, because that costs a request to each.
+    /// Lists the voting members. If `checks` is set, also probes their health, which costs one
+    /// request per member.
     async fn list_voters(&self, checks: bool) -> Result<Vec<Voter>, RebootFailure>;
 
     /// Returns the text of an error, for the status line.

@@ -71,16 +71,17 @@ impl Claim<'_> {
     }
 }
 
-/// The state of the host and the cluster before a reboot.
+/// The state of the host and the cluster before a reboot, from which `decide` chooses the next
+/// step.
 #[derive(Clone, Copy)]
 pub(super) struct Before<'a> {
     pub(super) claim: Claim<'a>,
-    /// The voting members and their health, fetched after reading the reboot lock. Empty on a
-    /// worker.
+    /// The voting members and their health. Empty if this host is a worker. The list is fetched
+    /// after the reboot lock is read.
     pub(super) voters: &'a [Voter],
     pub(super) is_forced: bool,
-    /// Whether this host still holds the reboot lock from an earlier reboot, from which it has not
-    /// yet recovered.
+    /// Whether this host's hold on the reboot lock is left over from an earlier reboot, because the
+    /// host has not yet returned to service.
     pub(super) is_inherited: bool,
     /// The reason why a reboot is not allowed now: the reboot window is closed, or a systemd
     /// inhibitor is active.
@@ -150,7 +151,8 @@ impl Before<'_> {
     }
 }
 
-/// The state of the host after a reboot.
+/// The state of the host after a reboot, from which `decide` chooses the next step in returning it
+/// to service.
 #[derive(Clone, Copy)]
 pub(super) struct After<'a> {
     pub(super) is_held: bool,

@@ -26,11 +26,13 @@ const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct DrainProgress {
     /// The services and locks that this host has yet to give up before it can reboot.
     pub(super) remaining: Vec<String>,
-    /// A description of a failing hook, such as a load balancer's, that blocks the reboot. Until
-    /// the hook recovers, this host would keep receiving traffic.
+    /// A description of the failing hook, such as a load balancer's, that blocks the reboot. The
+    /// hook cannot apply the removal of this host's service, so the service would still get traffic
+    /// during the reboot.
     pub(super) failure: Option<String>,
-    /// Warnings about hooks that the reboot has given up waiting for. Each hook, such as a load
-    /// balancer's, watches a service of this host and has not confirmed its removal.
+    /// Warnings about the hooks, such as a load balancer's, that the reboot has given up waiting
+    /// for. These hooks have not confirmed that they applied the removal of this host's service
+    /// keys.
     pub(super) warnings: Vec<String>,
 }
 
@@ -38,11 +40,10 @@ impl DrainProgress {
     /// Determines what a drain that began `age` ago is still waiting for.
     ///
     /// The drain waits for hooks, such as a load balancer's, to apply the removal of each service's
-    /// key. If a hook is slow or failing, the result depends on the service:
+    /// key. If a hook is slow or failing, the drain normally warns and stops waiting.
     ///
-    /// - If its key is in `needs_followers` and it is not failing, the drain keeps waiting. A
-    ///   reboot would drop the traffic that the service still gets.
-    /// - For any other service, the drain warns and stops waiting.
+    /// `needs_followers` lists the services for which the drain must keep waiting, because a reboot
+    /// would drop their traffic. This does not apply to a service whose health check is failing.
     pub(super) fn of(items: &Items, needs_followers: &[String], age: Duration) -> Self {
         let mut progress = Self::default();
         let is_within_timeout = age < DRAIN_TIMEOUT;

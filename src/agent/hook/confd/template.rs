@@ -29,21 +29,24 @@ enum Block {
     #[default]
     Whole,
     If,
-    /// An `else if` that declares a variable. It becomes an `if` nested in an `else`, so a single
-    /// Go `end` closes both blocks.
+    /// A Go `else if` that declares a variable. It is translated to a Jinja `if` nested in an
+    /// `else`, so the Go template's single `end` must close two Jinja blocks.
     ElseIf,
     For,
     Macro,
 }
 
-/// The variables and the value of `.` inside a block.
+/// The translator's state for one block of a Go template: its variables, and the value of `.` (Go's
+/// current item).
 #[derive(Default)]
 struct Scope {
     block: Block,
     dot: Option<Code>,
-    /// The Jinja code for each Go variable, or `None` if the variable can no longer be used. That
-    /// happens once the template sorts or reverses a list in the variable: confd reorders the list
-    /// in place, but the Jinja translation does not.
+    /// The Jinja code for each Go variable.
+    ///
+    /// The code is `None` once the template has sorted or reversed a list in the variable. confd
+    /// reorders the list in place, but the Jinja translation does not, so later uses of the
+    /// variable cannot be translated.
     variables: HashMap<String, Option<Code>>,
     /// The variables declared in the block's condition, which stay visible in its `else` branch.
     condition_variables: HashMap<String, Option<Code>>,
@@ -58,7 +61,8 @@ struct Translation {
     parked: Writer,
     scope: Scope,
     outer: Vec<Scope>,
-    /// The Jinja names in use, each with the highest numeric suffix that was generated for it.
+    /// The Jinja names in use. Each maps to a counter that supplies numeric suffixes when the same
+    /// name is wanted again.
     names: HashMap<String, usize>,
     /// The name of the Jinja macro for each template declared with `define`.
     macros: HashMap<String, String>,
@@ -140,10 +144,11 @@ impl Translation {
             self.macros.insert(name.to_owned(), jinja_name);
         } else if let Some((name, _)) = rest.strip_prefix('$').and_then(|rest| rest.split_once('='))
         {
-            // Record each variable that is reassigned (`$x = ...`), because Jinja needs a namespace
-            // object to keep an assignment beyond a loop. Splitting at `=` also matches a
-            // declaration (`$x := ...`). That is harmless, because the recorded name `x :` matches
-            // no variable.
+            // Record each variable that is reassigned (`$x = ...`). `bind` stores those variables
+            // in Jinja namespace objects, because a plain Jinja assignment does not outlast a loop.
+            //
+            // This branch also matches a declaration (`$x := ...`). That is harmless, because the
+            // recorded name `x :` matches no variable.
             self.mutable.insert(name.trim().to_owned());
         }
     }
@@ -386,8 +391,9 @@ impl Translation {
     /// confd reorders the list in place, but the Jinja translation reorders a copy, so a later read
     /// of the variable would give a different result.
     ///
-    /// Returns false if the mark would miss some later reads, such as those in the next loop
-    /// iteration. The caller must then refuse to translate the sort or reversal.
+    /// Returns false if marking is not enough, and the caller must refuse the translation. For
+    /// example, a variable from outside the current loop could be read at the start of the next
+    /// iteration.
     fn invalidate_list(&mut self, list: &Expression) -> bool {
         let Expression::Variable(name) = list else {
             return matches!(list, Expression::Call(..));

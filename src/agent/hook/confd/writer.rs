@@ -4,10 +4,9 @@ use crate::agent::hook::reconcile::template::text::find_control;
 
 /// An output buffer for the text and Jinja tags of a converted Go template.
 ///
-/// White space that Go trims with `{{-` or `-}}` normally stays in the Jinja source for
-/// readability, and the tag gets a `-` marker to trim it. If the marker would also trim adjacent
-/// white space that belongs in the output, the buffer does the trimming itself and writes no
-/// marker.
+/// Go's trim markers (`{{-` and `-}}`) normally become Jinja's `-` markers, so that the source
+/// keeps its readable layout. Where a Jinja marker would trim too much, the buffer omits the marker
+/// and removes the unwanted white space itself.
 #[derive(Default)]
 pub(super) struct Writer {
     pub(super) out: String,

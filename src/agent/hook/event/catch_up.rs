@@ -31,12 +31,13 @@ const ATTEMPTS_MAX: usize = 6;
 /// The keys and events that an event hook reads to find the changes that its watch has missed.
 pub(super) struct CatchUp {
     pub(super) listing: Listing,
-    /// The v2 events that the watch has missed and that are still in the member's history, up to
-    /// the index of `listing`. Their keys are skipped when the hook infers older changes from
-    /// `listing`, so that no change is reported twice.
+    /// The missed v2 events that the member could still replay, up to the index of `listing`.
+    ///
+    /// The hook finds the other missed changes by comparing `listing` with its known keys. That
+    /// comparison skips the keys in these events, so that no change is reported twice.
     pub(super) events: Vec<Item>,
-    /// Whether `listing.exempt` (the keys to skip) is known to include every key for which the hook
-    /// has already handled a change newer than `listing`. Used only in v3, where `listing` can be
+    /// Whether `listing.exempt`, the set of keys to skip, is known to include every key for which
+    /// the hook has handled a change newer than `listing`. Used only in v3, where `listing` may be
     /// from a past revision.
     ///
     /// If false, the hook's command may run with an outdated value from `listing`. The hook then
@@ -89,12 +90,12 @@ pub(super) async fn read(
                             exempts_ahead = true;
                         }
                         // `read_keys_ahead` has timed out, which happens if an event that it waits
-                        // for is no longer readable. Use `ledger` instead to find the keys for
-                        // which the hook has already handled a change newer than the listing.
+                        // for is no longer readable. Fall back to `ledger`, and skip each key for
+                        // which it records a change newer than the listing. The hook's command
+                        // would otherwise run with that key's older value.
                         //
-                        // Skip those keys (`listing.exempt`), so that the hook's command never runs
-                        // with their older values. The command may still be repeated for the newer
-                        // changes.
+                        // `ledger` lacks deleted keys, so leave `exempts_ahead` false. The hook
+                        // then repeats the newer changes after it has handled the listing.
                         Err(_) => {
                             let known = ledger.known().iter();
                             let later = known.filter(|(_, version)| version.index > revision);
@@ -157,11 +158,11 @@ async fn read_keys_ahead(
     Ok(keys)
 }
 
-/// Lists the keys, so that [`Listing::missed`] can find changes that the watch did not deliver
-/// because the hook lacked read permission.
+/// Lists the hook's keys, so that [`Listing::missed`] can detect missed changes. A watch misses a
+/// change if the hook lacks read permission for the key at that time.
 ///
-/// Exempts recently deleted keys from that check, because the watch may still deliver their
-/// deletion.
+/// Adds recently deleted keys to the listing's `exempt` field. Their deletions do not count as
+/// missed, because the watch may still deliver them.
 pub(super) async fn audit(
     client: &Arc<Client>,
     subject: &Subject,
@@ -175,12 +176,12 @@ pub(super) async fn audit(
         return Ok(listing);
     }
 
-    // `pending` holds the keys that were deleted since the hook last saw them. The watch may still
-    // deliver the deletions after index `handled`, so those must not be reported as missed. Look
-    // them up in the member's history, and add their keys to `listing.exempt`.
+    // `pending` holds the keys that were deleted since the hook last saw them. If a key was deleted
+    // after index `handled`, the watch may still deliver that event. Find such keys in the member's
+    // history, and add them to `listing.exempt`, so that they are not reported as missed.
     //
-    // If the history is unreadable, exempt all of `pending`. No deletion is lost that way, because
-    // the watch then fails too, which makes the hook reread all keys.
+    // If the history is unreadable, add all of `pending`. This loses no deletion: the watch then
+    // fails too, and the hook rereads all keys.
     if subject.api == Api::V3 {
         if let Ok(range) = v3::read(client, subject, handled).await
             && range.coverage == listing.coverage

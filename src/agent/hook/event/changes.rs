@@ -20,8 +20,8 @@ pub(super) struct Batch {
     pub(super) items: Vec<Item>,
     pub(super) index: u64,
     pub(super) warnings: Warnings,
-    /// The keys of the changes that were skipped because the key name is unusable. The flag is true
-    /// for a put and false for a delete.
+    /// The v3 keys whose changes were skipped because the key's name cannot be passed to the hook's
+    /// command. The flag is true for a put and false for a delete.
     pub(super) omitted: Vec<(Bytes, bool)>,
 }
 
@@ -45,8 +45,8 @@ impl Batch {
 /// Converts v3 events to a batch. `events` must hold whole revisions.
 ///
 /// Each event gets a number within its revision (`place`), so that the state file can record which
-/// events were handled. The watched key itself always gets 0, and the keys below it count from 1.
-/// The numbers thus stay the same if the user gains or loses read access to the watched key.
+/// events were handled. Number 0 is reserved for `subject.key` itself. Gaining or losing read
+/// access to that key therefore does not renumber the events of its descendants.
 fn from_events(events: &[proto::Event], subject: &Subject) -> Batch {
     let mut items = Vec::new();
     let mut omitted = Vec::new();

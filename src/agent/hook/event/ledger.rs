@@ -29,8 +29,8 @@ pub(crate) type KnownKeys = BTreeMap<String, Version>;
 /// A version of a key, identified by its modification index and value digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Version {
-    /// The key's modification index. It is reset to 0 if the hook's cluster is replaced, unless the
-    /// key is unchanged in the new cluster.
+    /// The index of the key's last write. If the cluster is replaced, `Ledger::move_to` resets the
+    /// index to 0 for each key that differs in the new cluster, so that the key counts as changed.
     pub(crate) index: u64,
     /// The digest of the key's value. `None` for a directory, and in state files of earlier releases.
     pub(crate) digest: Option<u64>,
@@ -272,8 +272,8 @@ impl Ledger {
         self.above.contains(&item.position) || item.place.is_some_and(is_handled)
     }
 
-    /// Forgets which changes were handled ahead of older changes, so that the hook's command runs
-    /// for them again.
+    /// Marks the changes that were handled out of order as unhandled, so that the hook's command
+    /// runs for them again.
     pub(super) fn forget_ahead(&mut self) {
         self.above.clear();
         self.places.clear();
@@ -362,8 +362,8 @@ impl Ledger {
     }
 
     /// Advances `handled`, the index up to which every change is handled, to just before the first
-    /// pending change. `above` and `places` list the handled changes beyond that index, so their
-    /// entries up to the new index are dropped.
+    /// pending change. Then drops the entries that `handled` now covers from `above` and `places`,
+    /// which list the changes handled out of order.
     fn advance(&mut self) {
         let first_open = self.open.keys().next();
         self.handled = match first_open {

@@ -39,8 +39,9 @@ pub(crate) struct Listing {
     /// The v3 keys that are skipped because their names cannot be passed to the command.
     pub(super) omitted: BTreeSet<Bytes>,
     pub(crate) coverage: Coverage,
-    /// The keys to skip when changes are derived from this listing. Either the hook may not read
-    /// them, or watch events already cover their changes.
+    /// The keys to skip when this listing is compared with the known keys to find missed changes.
+    /// Examples are keys that the hook may not read, and keys whose changes are already covered by
+    /// watch events.
     pub(super) exempt: BTreeSet<String>,
 }
 
@@ -63,9 +64,9 @@ impl Listed {
     /// Returns whether the node still matches `known`, the version that the hook last handled.
     fn is_handled(&self, known: Version) -> bool {
         if self.node.dir {
-            // Use `<=`, because `known.index` can exceed the directory's own index. If the hook
-            // first learned of the directory when a child was removed, it has recorded the index of
-            // that removal.
+            // Use `<=`, because `known.index` can exceed the directory's own index. For a directory
+            // that the hook first saw when a child was removed, `known.index` is the index of that
+            // removal.
             return self.node.modified_index <= known.index;
         }
         known == self.version() || known == self.node.modified_index.into()
@@ -201,9 +202,9 @@ impl Listing {
     /// Returns the keys that are unchanged after the cluster's store was replaced, so that the hook
     /// need not handle them again. `known` holds the keys' versions in the old store.
     ///
-    /// Normally both a key's index and its value digest must match, because equal indices in
-    /// unrelated stores may be a coincidence. A store restored from a backup may hold an earlier
-    /// write of the same value, which also counts as unchanged.
+    /// A key is unchanged if both its index and its value digest match. The index alone could match
+    /// by coincidence. If the store was restored from a backup, the same value at a lower index
+    /// also counts, because the backup may hold an earlier write of that value.
     pub(crate) fn kept(&self, known: &KnownKeys) -> KnownKeys {
         let is_restored = self.index >= RESTORED_INDEX_MIN;
         let kept = self.nodes.iter().filter_map(|(key, listed)| {

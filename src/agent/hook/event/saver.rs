@@ -1,8 +1,8 @@
 //! Writes an event hook's state file in the background, so that the hook never blocks on the disk.
 //!
-//! Updates that arrive during a write are batched into the next write. A handled change stays in
-//! the hook's queue until it is recorded on disk, so only queued changes can run again after a
-//! crash.
+//! Updates that arrive during a write are batched into the next write. A key change leaves the
+//! hook's queue only once the file records it as handled. After a crash, the command is therefore
+//! repeated only for changes that were still queued.
 
 use std::io;
 use std::time::Duration;
@@ -18,7 +18,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// A background writer that batches updates to the state file. It does nothing if the watch has no state file.
 pub(crate) struct Saver {
     subject: Subject,
-    /// The state file; `None` during a write, or if the watch has no state file.
+    /// The state file. `None` while the background task `work` owns it, or if the watch has no
+    /// state file.
     state: Option<EventStateFile>,
     work: Option<JoinHandle<(EventStateFile, io::Result<()>)>>,
     /// The lines to append in the next write.

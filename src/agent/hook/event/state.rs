@@ -66,7 +66,7 @@ struct Line {
     /// (revision, position of the event within the revision).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     places: Vec<(u64, u64)>,
-    /// A key that exists, last changed at index `at`.
+    /// A watched key that the hook knows to exist. `at` is the index of its last change.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -136,7 +136,8 @@ pub(crate) enum StateError {
         "{0} was written by a later release; upgrade, or remove it to start from the present files"
     )]
     Later(PathBuf),
-    /// The line with this 1-based number cannot be parsed.
+    /// A line of the state file cannot be parsed. Holds the file's path, the 1-based line number
+    /// and the parse error.
     #[error("{0}: line {1} is damaged ({2}); remove it to start from the current state")]
     Damaged(PathBuf, usize, serde_json::Error),
     /// The state file belongs to a watch of different keys. Holds its path, the keys that it

@@ -83,12 +83,12 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         return Ok((attributes, Some(acl)));
     }
 
-    // Copying the permissions of the symlink's target could open the new file to more users, so
-    // omit the ACL and narrow the mode. The risk arises because the new file either cannot get the
-    // same owner, or lies outside the private directories (`barriers`) that protect the target.
+    // The new file replaces a symlink. It either cannot get the same owner as the link's target, or
+    // lies outside the private directories (`barriers`) that protect the target. The target's
+    // permissions could then admit more users than before, so omit the ACL and narrow the mode.
     //
-    // If the target has an ACL, give access only to the owner. The mode's group bits then hold the
-    // ACL mask, which may allow more than the group itself was granted.
+    // If the target has an ACL, give access only to the owner. The group bits of such a file hold
+    // the ACL mask, which may allow more than the group itself was granted.
     if has_acl {
         attributes.mode &= !(GROUP | OTHERS);
     }
@@ -114,8 +114,8 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
     Ok((attributes, Some(ExtendedAttributes::default())))
 }
 
-/// Returns the canonical path of `target`. If it does not exist, returns that of its nearest
-/// existing ancestor.
+/// Canonicalizes `target`. If `target` does not exist, canonicalizes its nearest existing ancestor
+/// instead.
 fn resolve(target: &Path) -> io::Result<PathBuf> {
     match (target.canonicalize(), target.parent()) {
         (Err(error), Some(parent)) if error.kind() == ErrorKind::NotFound => resolve(parent),
@@ -123,12 +123,12 @@ fn resolve(target: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Lists the ancestors of a symlink's `target` that other users may not enter (no `o+x`). These
-/// directories protect the target, but not the output file that will replace the symlink. The
-/// caller makes up for that by restricting the output file's mode.
+/// Lists the ancestors of a symlink's `target` that other users may not enter (no `o+x`). The hook
+/// replaces the symlink with a regular file, which lies outside these directories. The caller
+/// restricts that file's mode to make up for the lost protection.
 ///
-/// Skips `directory`, which contains the symlink, and its ancestors, because they protect the
-/// output file too.
+/// Skips `directory`, which contains the symlink, and its ancestors, because they protect the new
+/// file too.
 fn list_private_ancestors(target: &Path, directory: &Path) -> io::Result<Vec<Metadata>> {
     let mut barriers = Vec::new();
     for ancestor in target

@@ -34,20 +34,20 @@ pub(super) const BALANCER_WARNING: &str = "it follows announced services and has
 #[derive(Clone, Debug)]
 pub(crate) struct StatePlan {
     pub(crate) name: String,
-    /// The hook's first watched key. It is also saved in the state file.
+    /// The first key in the hook's `key` setting. The hook's state file records this key.
     pub(crate) subject: Subject,
     /// The watched key that identifies the hook's rollout. It is normally `subject`.
     ///
-    /// After an edit of the hook's definition, it is `previous.subject` if the previous definition
-    /// sets `rollout`. Hosts thus take turns in their existing rollout, even to apply an edit that
-    /// changes the watched key.
+    /// If the hook's definition was edited, and the previous definition sets `rollout`, this is
+    /// `previous.subject` instead. Hosts thus take turns in their existing rollout, even if the
+    /// edit changes the watched key.
     pub(super) rollout_subject: Subject,
     /// The plan for the last definition of this hook that succeeded, kept for a rollback. Set only
     /// if the hook is defined in a key, and its definition has changed since that success.
     pub(super) previous: Option<Arc<StatePlan>>,
-    /// Whether this hook was started because the key that defines it changed. If so, all hosts
-    /// start the hook at once, so its first run must wait for a rollout turn. Other new hooks can
-    /// normally skip that wait.
+    /// Whether this hook was started because the key that defines it changed. A hook's first run
+    /// normally needs no rollout turn. In this case it needs one, because all hosts start the hook
+    /// at once.
     pub(in crate::agent::hook) is_from_change: bool,
     /// The watched keys other than `subject`, sorted.
     pub(super) more_keys: Vec<String>,
@@ -71,8 +71,8 @@ pub(crate) struct StatePlan {
     /// The environment variables that templates can read with `env()`.
     pub(super) variables: Variables,
     pub(super) host: HostVariable,
-    /// A cache of whether sorting mappings by key changes a template's output, in which case the
-    /// hook prints a warning. Finding that out takes a second rendering.
+    /// A cache that records whether sorting mappings by key changes a template's output. If so, the
+    /// hook prints a warning. The answer is cached because finding it takes a second rendering.
     pub(super) order_verdicts: Arc<Mutex<OrderVerdicts>>,
 }
 
@@ -376,8 +376,8 @@ impl FilePlan {
         })
     }
 
-    /// Returns the file paths whose parent directories must exist before this file can be written.
-    /// These are `dest` and, if `check_dir` is set, a placeholder path inside `check_dir`.
+    /// Returns one path inside each directory that must exist before this file can be written:
+    /// `dest`, and a placeholder inside `check_dir` if that is set.
     pub(super) fn list_places(&self) -> impl Iterator<Item = PathBuf> {
         let checked = self
             .check_dir

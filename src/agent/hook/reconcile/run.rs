@@ -65,9 +65,9 @@ struct Run {
     guard: JoinSet<u8>,
     /// The channel that passes the latest rendered files to the `guard` task, which applies them.
     targets: watch::Sender<Option<Prepared>>,
-    /// The ID of the latest request to reread the hook file and the keys. Commands such as `etcdctl
-    /// rollout wait` make these requests. The `guard` task receives the ID from the cluster, and
-    /// sends it on this channel to trigger the reread.
+    /// The channel through which the `guard` task triggers a reread of the hook file and the keys.
+    /// Commands such as `etcdctl rollout wait` request a reread through the cluster. The value is
+    /// the ID of the latest request.
     probe: watch::Sender<u64>,
 }
 
@@ -180,9 +180,9 @@ pub(in crate::agent::hook) fn to_progress(plan: &StatePlan) -> HookProgress {
     }
 }
 
-/// Creates the part of the hook's status that says which key changes the hook has applied. For
-/// example, an announcer that has withdrawn its service uses this to learn when a load balancer's
-/// hook has dropped the service.
+/// Creates the part of the hook's status that tells announcers which key changes the hook has
+/// applied. For example, an announcer uses it to wait until a load balancer's hook has dropped a
+/// withdrawn service.
 ///
 /// Returns `None` if announcers do not wait for this hook.
 fn to_follower(plan: &StatePlan) -> Option<FollowerFacts> {
@@ -212,10 +212,11 @@ impl Run {
         let mut probe = self.probe.subscribe();
 
         loop {
-            // While the hook is applying a change (`own_writes` is `None`), render only if the hook
-            // has `verify`, rollback or `rollout` (`is_guarded`). Such a hook can abandon its
-            // change in favor of newer files. Any other hook must first finish its command, and the
-            // keys may change again by then.
+            // Normally, postpone rendering while the hook is applying a change (`own_writes` is
+            // `None`). The new files could be outdated by the time that its command finishes.
+            //
+            // Render at once for a hook with `verify`, rollback or `rollout` (`is_guarded`),
+            // because it can abandon its change in favor of newer files.
             let is_wanted = self.plan.is_guarded() || own_writes.borrow().is_some();
             let is_idle = !is_stopping && self.work.is_empty() && is_wanted;
             if is_idle && self.schedule.begin(Instant::now()) {
@@ -355,13 +356,11 @@ impl Run {
                 self.notify
                     .update(name, |status| status.is_outdated = prepared.is_outdated);
 
-                // Discard files that were rendered from an outdated hook definition, unless
-                // `prepared.hold` is set.
+                // Discard `prepared` if it was rendered from an outdated hook definition.
                 //
-                // `hold` tells the `guard` task, which applies the files, to pause because the
-                // cluster was replaced by one that lacks the hook's keys. That signal must not be
-                // lost. The outdated files do no harm then, because the paused task only restores
-                // lost files.
+                // Pass it on anyway if `hold` is set. `hold` tells the task that applies the files
+                // to pause, because the cluster was replaced by one that lacks the hook's keys. The
+                // outdated files are harmless then, because a paused task only restores lost files.
                 if prepared.is_outdated && prepared.hold.is_none() {
                     self.schedule.succeed();
                     return None;
@@ -493,9 +492,10 @@ impl Run {
     ///   seen by rereading the keys.
     /// - The index is too high, because a restore from backup has lowered the store's index.
     fn correct_confirmation(&mut self, state: &FeedState) {
-        // The watch skips an event if a full read of the keys already included its change. Render
-        // again in that case, so that the hook reports the event's index (`overtaken`) as applied.
-        // An announcer may be waiting for that report, even if its write changed no value.
+        // The watch skips an event if a full read of the keys already included its change. But the
+        // announcer that wrote the key may be waiting for this hook to report the event's index
+        // (`overtaken`) as applied. Render again to produce that report, even if no value has
+        // changed.
         let rendered = self.targets.borrow().as_ref().map(|last| last.index);
         if state.overtaken != self.seen.overtaken && rendered < Some(state.overtaken) {
             self.schedule.mark_changed(Instant::now());

@@ -39,7 +39,6 @@ struct Changed {
     due: Instant,
 }
 
-/// A failed attempt that is waiting for its retry.
 #[derive(Clone, Debug)]
 struct Failed {
     /// The digest of the rendering error. A different error resets `tries`, and so the retry delay.

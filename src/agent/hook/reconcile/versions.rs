@@ -63,9 +63,9 @@ impl StatePlan {
             return false;
         };
 
-        // Treat the running hook definition as outdated if it has never succeeded on this host. The
-        // definition may have failed on other hosts and been reverted. This host would not notice,
-        // because it cannot read the key that stores the definition.
+        // This host has lost read access to the key that defines the hook, so it would not notice
+        // if the definition had failed on other hosts and been reverted. To be safe, treat the
+        // definition as outdated unless it has already succeeded on this host.
         if self.is_untried(&RenderRecord::peek(&self.state)) {
             return true;
         }
@@ -181,9 +181,9 @@ impl StatePlan {
         match record.hook.as_ref().map(|passed| passed.parse()) {
             Some(Ok(passed)) => compare(&passed, &self.hook),
             Some(Err(_)) => UntriedSteps::Command,
-            // No version of the hook has succeeded yet. Require its checks to run, but not its
-            // command, which would restart the running service even if the files are already up to
-            // date.
+            // No definition of this hook has succeeded on this host yet, so force its checks to
+            // run. Do not force its command, because that would restart a running service whose
+            // files may already be up to date.
             None if has_checks(&self.hook) => UntriedSteps::Checks,
             None => UntriedSteps::None,
         }

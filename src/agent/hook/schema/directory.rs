@@ -242,7 +242,7 @@ pub(crate) fn read_safe_text(path: &Path) -> Result<String, HookError> {
     })
 }
 
-/// Checks that no other user can change or replace a file.
+/// Checks that only root and the current user can change or replace a file.
 pub(in crate::agent::hook) fn check_private_file(path: &Path) -> Result<(), HookError> {
     check_parents(path)?;
 

@@ -18,7 +18,7 @@ const LIMIT_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The factor by which `wait.min` is multiplied to derive a default for `wait.max`.
 const WAIT_MAX_FACTOR: u32 = 10;
 
-/// The maximum number of keys per hook. Each key needs its own watch.
+/// The maximum number of keys that a hook's `key` setting may list. Each needs its own watch.
 pub(crate) const KEYS_MAX: usize = 16;
 
 /// A validation error for the value of a setting in a hook file.

@@ -472,7 +472,9 @@ impl Fields<'_> {
         }
     }
 
-    /// Parses the settings that apply to all templates. `subjects` is empty if the `key` setting is invalid.
+    /// Parses the settings that apply to all templates. `subjects` holds the hook's watched keys,
+    /// against which `vars` is validated. If the `key` setting is invalid, `subjects` is empty and
+    /// `vars` is skipped.
     fn read_file_settings(&mut self, subjects: &[Subject]) -> FileSettings {
         let vars = match self.mapping.get("vars") {
             Some(node) if !subjects.is_empty() => {

@@ -80,7 +80,7 @@ impl KeySource {
         parse_key_hook(self.api, &self.key, self.text.as_bytes())
     }
 
-    /// Returns the key that stores the definition, formatted for display.
+    /// Returns the key that stores the definition, for display. A v3 key gets the prefix `v3:`.
     pub(crate) fn label(&self) -> String {
         self.api.label(&self.key)
     }

@@ -10,7 +10,6 @@ pub(super) const NAMES: [&str; 4] = ["vars", "strict", "check", "drift"];
 /// The placeholder for the host's name in `vars`.
 pub(crate) const HOST: &str = "${host}";
 
-/// The maximum number of keys that the `vars` setting may list.
 const VARS_MAX: usize = 64;
 
 /// The hook settings that are valid only together with `templates`.

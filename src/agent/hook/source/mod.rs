@@ -41,15 +41,17 @@ pub(super) struct KeyHooks {
     prefixes: Option<HookPrefixes>,
     fetcher: Option<Fetcher>,
     snapshot: Option<Snapshot>,
-    /// Whether hook definitions have been fetched again since the initial load. If so, a new hook
-    /// comes from a key change, and starts on all hosts at once. If it sets `rollout`, its first
-    /// run must then wait for a turn (see `StatePlan::is_from_change`).
+    /// Whether hook definitions have been fetched again since the initial load. A hook that appears
+    /// from then on comes from a key change, so all hosts load it at the same time. If the hook
+    /// sets `rollout`, even its first run must therefore wait for a turn (see
+    /// `StatePlan::is_from_change`).
     pub(super) is_following: bool,
     /// The hook definitions that this host has accepted or rejected.
     selection: Selection,
     /// The index or revision of the keys that `selection` was made from.
     index: u64,
-    /// The hooks saved on disk, including removed hooks that are still running.
+    /// The hook definitions that are saved on disk. A removed hook's definition is kept until that
+    /// hook has stopped.
     saved: StoredHooks,
     opt_in_error: Option<String>,
     fetch_error: Option<HookKeysError>,

@@ -24,7 +24,9 @@ pub(super) struct Selection {
 /// message.
 pub(super) type Objection = (Rejection, String);
 
-/// Chooses the hooks to run. `check` gets each valid hook with its name, and fails if this host cannot run it.
+/// Chooses which of the hook definitions in `snapshot` to run. Calls `check` on each valid hook, to
+/// ask whether this host can run it. If a definition is rejected, keeps the hook's previous
+/// definition from `before`.
 pub(super) fn select(
     prefixes: &HookPrefixes,
     snapshot: &Snapshot,

@@ -132,9 +132,8 @@ pub(crate) struct HookStatus {
     /// [`HookStatus::to_follower`], which computes the `is_failing` field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
-    /// The keys that a state hook watches, and its progress in applying them.
-    /// [`HookStatus::to_progress`] returns a copy that also includes current obstacles, such as a
-    /// lost connection.
+    /// The keys that a state hook watches, and its progress in applying them. This field omits
+    /// current obstacles, such as a lost connection. [`HookStatus::to_progress`] adds them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) progress: Option<HookProgress>,
     /// The hook's last failure, including command output. Omitted from the status file, which is world-readable.
@@ -144,7 +143,8 @@ pub(crate) struct HookStatus {
     pub(crate) notices: Notices,
 }
 
-/// The details of why a hook is on hold: the cluster was replaced, and the new cluster lacks keys that the hook used.
+/// The reason why a hook has paused itself: its cluster was replaced, and the new cluster lacks
+/// keys that the hook used.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hold {
     /// The ID of the new cluster, or an empty string if the server reports no ID.
@@ -284,14 +284,14 @@ impl HookStatus {
         self.should_run && self.process.is_none()
     }
 
-    /// Returns whether the hook `name` is neither running nor configured on this host any longer.
+    /// Returns whether the hook `name` has stopped and was removed from this host's configuration.
     pub(super) fn is_removed(&self, name: &str) -> bool {
         let is_gone = |directory: &Path| !self.is_configured(directory, name);
         self.process.is_none() && self.directory.as_deref().is_some_and(is_gone)
     }
 
-    /// Records that the hook cannot start. This keeps changes to its keys from being reported as
-    /// applied.
+    /// Records in the hook's status that the hook cannot start, so that key changes are not
+    /// reported as applied on this host.
     pub(super) fn fail_to_start(&mut self, cause: &str) {
         self.fail(cause.to_owned(), now());
 

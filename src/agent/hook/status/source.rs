@@ -39,8 +39,8 @@ impl HookStatus {
 
     /// Describes a problem with hook definitions that are stored in keys:
     ///
-    /// - If this hook is paused because its new definition is unusable, gives the reason.
-    /// - If this is the status of `hooks-from`, which loads the definitions, lists the loading
+    /// - For a hook that is paused by an unusable new definition, says why it is unusable.
+    /// - For the `hooks-from` loader, which reports its status like a hook, lists the loading
     ///   problems.
     pub(super) fn describe_source(&self) -> Option<String> {
         if self.is_suspended() {
@@ -75,11 +75,12 @@ impl HookStatus {
         }
     }
 
-    /// Builds the host report's entry for `hooks-from`, which loads hook definitions from keys.
+    /// Builds the host report's entry for `hooks-from`, the loader that reads hook definitions from
+    /// keys.
     ///
-    /// The entry normally describes `source`, the result of the last load. If the loader is
-    /// stopped, paused or disconnected, the entry must show that state instead. `plain` already
-    /// does, so it is returned with `source` attached.
+    /// While the loader is working, the entry describes `source`, the result of the last load. If
+    /// the loader is stopped, paused or disconnected, returns `plain`, an entry that describes that
+    /// problem, with `source` attached.
     pub(super) fn to_source_item(&self, mut source: HookSource, plain: Item) -> Item {
         let condition = self.condition();
         if condition == Condition::NotRunning {

@@ -71,7 +71,8 @@ pub(crate) enum Progress {
         attempt: Attempt,
         reason: String,
     },
-    /// The change has failed, and the host has its previous files. `phase` is `RolledBack` or `Rejected`.
+    /// The change has failed, and the host has its previous files. `phase` is `RolledBack` if the
+    /// files were restored, or `Rejected` if they were never replaced.
     Undone {
         view: View,
         phase: Phase,
@@ -110,8 +111,8 @@ pub(crate) enum Outcome {
     Untouched(String),
     /// A fault of the host, such as a full disk, stopped the change before any file was replaced.
     Unable(String),
-    /// The services could not be withdrawn, so no file was touched. Holds the reason. This does not count as a failed
-    /// change.
+    /// The change must be retried later, for example because the services could not be withdrawn.
+    /// Holds the reason. This does not count as a failed change.
     Postponed(String),
     Failed(String),
     /// The change was abandoned for a newer version of the keys, which the host applies in the same
@@ -150,8 +151,8 @@ pub(crate) struct Machine {
     sent: Option<RolloutStep>,
     /// The last report that the cluster has accepted, and the time at which to resend it.
     reported: Option<(RolloutStep, Instant)>,
-    /// The reason why the last request for a turn was refused, and the time at which this kind of
-    /// reason first appeared.
+    /// The reason why the last request for a turn was refused, and the time at which the hook began
+    /// to wait for this kind of reason.
     obstacle: Option<(Obstacle, Instant)>,
     /// The detailed reason why the last request for a turn was refused. Available from cluster version 6 on.
     blocker: Option<ListedBlocker>,
@@ -246,12 +247,11 @@ impl Machine {
         self.target = Some(target);
     }
 
-    /// Forgets which version of the keys to apply (`target`). Called while the hook is paused
-    /// because the cluster was replaced, and the new cluster does not have the hook's keys yet.
+    /// Stops applying keys, by clearing `target`. Called while the hook is paused because its
+    /// cluster was replaced by one that lacks the hook's keys.
     ///
-    /// If the hook takes part in a rollout and has no unfinished change, `target` becomes a
-    /// placeholder instead of `None`. The placeholder makes the host report that it has applied no
-    /// keys.
+    /// A hook that has `rollout` and no unfinished change gets a placeholder `target` instead. The
+    /// host then reports to the new cluster that it has applied no keys.
     pub(crate) fn hold(&mut self) {
         self.cancel();
         self.obstacle = None;
@@ -266,8 +266,9 @@ impl Machine {
         });
     }
 
-    /// Resets the retry backoff. If the hook has no `rollout` setting, also retries a change that
-    /// was rolled back.
+    /// Handles an operator's request to retry now, by resetting the backoff. If the hook has no
+    /// `rollout` setting, also allows another attempt at a change that was rolled back. In a
+    /// rollout, the cluster decides that.
     pub(crate) fn retry(&mut self) {
         self.applying = Timer::default();
         self.rolling_back = Timer::default();
@@ -414,11 +415,11 @@ impl Machine {
         self.decide(now, wake)
     }
 
-    /// Returns whether a retry counts as a retry of the hook's first run. Such a retry has its own
-    /// rules. For example, it asks for a new turn instead of resuming the failed one.
+    /// Returns whether the retry rules for a hook that has never succeeded on this host apply. For
+    /// example, such a hook gives up its turn when it fails, so its retry must ask for a new turn.
     ///
-    /// True until the hook has succeeded on this host, provided that the cluster version is at
-    /// least 5. Only those clusters send `queue_status`.
+    /// These rules need cluster version 5 or later, which is recognized by the presence of
+    /// `queue_status`.
     fn may_retry_first_apply(&self) -> bool {
         self.facts.has_never_passed && self.queue_status.is_some()
     }
@@ -474,7 +475,7 @@ impl Machine {
         }
     }
 
-    /// Records the result of [`Action::Save`].
+    /// Records the result of persisting the progress, as requested by [`Action::Save`].
     pub(crate) fn saved(&mut self, result: Result<(), impl Display>, now: Instant) {
         self.saved = result.is_ok().then(|| self.progress.clone());
         self.save_error = result.err().map(|error| error.to_string());
@@ -563,9 +564,9 @@ impl Machine {
             let reason = reason.clone();
             self.undo(view, Phase::RolledBack, reason);
 
-            // Reset the retry backoff after the rollback, unless the hook has never succeeded on
-            // this host. The failure of such a hook does not always halt the rollout, so only the
-            // backoff keeps it from retrying in a tight loop.
+            // After the rollback, keep the retry backoff if the hook has never succeeded on this
+            // host. That hook's failure does not always halt the rollout, so it could otherwise
+            // retry in a tight loop. Reset the backoff for any other hook.
             self.applying = if self.may_retry_first_apply() {
                 Timer {
                     at: Some(now + self.retry_delay()),

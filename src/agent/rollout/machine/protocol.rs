@@ -9,13 +9,14 @@ use crate::fleet::rollout::{
     Request, Response, RolloutStep, Verdict, View,
 };
 
-/// The interval at which a host polls for its turn, when it cannot rely on being notified. The
-/// interval can be short, because a refused request causes no write.
+/// The interval at which a host polls for its turn, when it cannot rely on being notified. Frequent
+/// polling is cheap, because a refused request writes nothing to the Raft log.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The delay before the next request after a halt or an error.
+/// The delay before a host retries a failed rollout request, or polls a halted rollout again.
 ///
-/// Below cluster version 5, a host also waits this long after its turn, to let waiting hosts go first.
+/// Below cluster version 5, a host also waits this long after its turn, to let waiting hosts go
+/// first.
 const PAUSE: Duration = Duration::from_secs(1);
 
 impl Machine {
@@ -23,11 +24,11 @@ impl Machine {
     pub(crate) fn describe(&mut self, facts: HookFacts, now: Instant) {
         if (facts.confirmed, &facts.file) != (self.facts.confirmed, &self.facts.file) {
             self.repeat(now);
-            // `facts` are sent to the cluster as part of the hook's next rollout request. To send
-            // them at once, cancel the delay before the next attempt to apply the keys.
+            // Cancel the delay before the next attempt to apply the keys, so that the attempt's
+            // request delivers the new `facts` to the cluster at once.
             //
-            // That is unnecessary after a failed change, because `repeat` has then scheduled
-            // another failure report, which includes `facts`.
+            // Keep the delay after a failed change. `repeat` has then scheduled another failure
+            // report, which delivers `facts` instead.
             if self.progress.unfinished().is_none() {
                 self.applying.at = None;
             }
@@ -174,8 +175,8 @@ impl Machine {
     pub(super) fn ask(&self, target: &Target, now: Instant) -> RolloutStep {
         let unfinished = self.progress.unfinished();
         // A hook with an unfinished change normally reports `Unfinished`, to resume its turn. But a
-        // hook that has never succeeded releases its turn when it fails, so its retry must ask for
-        // a new turn.
+        // hook that has never succeeded releases its turn when it fails (`is_between_tries`). It
+        // then has no turn to resume, and must ask for a new one.
         let is_between_tries =
             self.may_retry_first_apply() && matches!(self.progress, Progress::Failed { .. });
         let has_no_way_back = is_between_tries && self.rolling_back.failures > 0;
@@ -246,14 +247,15 @@ impl Machine {
         }
     }
 
-    /// Forgets that the cluster accepted this hook's previous report. Call this when the cluster
-    /// has refused a request from this host, so that the hook's status shows the refusal instead of
-    /// `UpToDate`. Do not call it for a mere outage.
+    /// Forgets that the cluster accepted this hook's last report, so that the hook's status can
+    /// show an error instead of `UpToDate`. Call this when the cluster refuses a request, but not
+    /// when the cluster is merely unreachable.
     pub(crate) fn doubt_report(&mut self) {
         self.reported = None;
     }
 
-    /// Records the result of [`Action::Send`].
+    /// Handles the cluster's response to the request in [`Action::Send`], or the failure of that
+    /// request.
     pub(crate) fn responded(&mut self, response: Result<Response, impl Display>, now: Instant) {
         let Some(step) = self.sent.take() else {
             return;

@@ -13,13 +13,13 @@ pub(crate) struct TurnPlan {
     pub(crate) is_resumed: bool,
     pub(crate) has_verify: bool,
     pub(crate) command_timeout: Duration,
-    /// The timeout for `verify` to pass. The same timeout limits the wait for the services to be
-    /// announced again, counted from the end of the `healthy-for` period (`hold`).
+    /// The timeout for `verify` to pass. Once `hold` has elapsed, the services get the same amount
+    /// of time to be announced again.
     pub(crate) verify_timeout: Duration,
     /// The time for which `verify` must keep passing.
     pub(crate) hold: Duration,
-    /// Whether the services are kept from being announced during the change. Requires that the hook
-    /// sets `services` and does not set `withdraw: false`.
+    /// Whether the hook keeps its services from being announced during the change. True if the hook
+    /// lists `services` and its `withdraw` setting is on.
     pub(crate) withholds: bool,
     /// Whether root has forced the change. A forced change proceeds even if it takes services down.
     pub(crate) is_overridden: bool,
@@ -97,9 +97,9 @@ pub(crate) enum Announcement {
 pub(crate) struct AwaitedFollower {
     /// The hook's description for messages, such as "the hook nginx on lb1".
     pub(crate) name: String,
-    /// Whether the awaited hook is failing. The announcer reports a failing hook only after
-    /// `--stop-delay` has elapsed, and all healthy hooks that watch the announced key have applied
-    /// the change.
+    /// Whether the awaited hook is failing. If so, only failing hooks are left to wait for: an
+    /// announcer names a failing hook only once its `--stop-delay` has elapsed and all healthy
+    /// hooks have applied the change.
     pub(crate) is_failing: bool,
 }
 

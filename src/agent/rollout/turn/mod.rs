@@ -6,7 +6,7 @@
 //! |--- the hook's services are not announced ----|    (includes `healthy-for`)
 //! ```
 //!
-//! The driver calls [`Turn::next`] many times a second, also while the command or `verify` runs.
+//! The hook calls [`Turn::next`] many times a second, even while the command or `verify` runs.
 
 mod inputs;
 mod service;
@@ -35,19 +35,20 @@ const WITHHELD_PAUSE: Duration = Duration::from_millis(200);
 /// for its services to be withdrawn.
 const TURN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The maximum time that a turn waits for a connected announcer to remove its service's key.
+/// The maximum time that a turn waits for an announcer to remove its service's key. Outages of the
+/// cluster or the local daemon do not count towards it.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The time for which a turn's timeout stays paused after an outage of the cluster or the local
 /// daemon. It lets announcers, and the hooks that watch their keys, catch up.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The maximum time for which a turn's timeout can be paused while the hook's command or `verify`
-/// runs. The timeout pauses while the turn waits for the cluster, the local daemon, or another
-/// hook, such as a load balancer's. The same limit applies when these waits delay a rollback.
+/// The maximum extra time that a turn gets for waiting on the cluster, the local daemon, or another
+/// hook, such as a load balancer's. Those waits pause the turn's timeout.
 ///
-/// A limit is needed because the change itself may have disconnected the host. The turn must then
-/// time out, so that a rollback can reconnect the host.
+/// The limit applies while the change is being tested, such as during the command or `verify`, and
+/// while a rollback waits to start. The change itself may have disconnected the host, so an
+/// unlimited wait would prevent the rollback that reconnects it.
 const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 
 /// The time that an announcer normally takes to notice that its service has started.
@@ -133,7 +134,7 @@ enum Task {
     Failed,
 }
 
-/// The time that has elapsed in the current phase.
+/// The timers for the current phase of a turn.
 #[derive(Debug, Default)]
 struct PhaseClock {
     /// The elapsed time that counts towards the phase's timeout.
@@ -208,8 +209,8 @@ impl Turn {
     }
 
     /// Returns whether the hook's services must stay unannounced because `verify` has not passed
-    /// yet. Ending the turn does not change the result, so that an unverified service gets no
-    /// traffic.
+    /// yet. Remains true if the turn ends before `verify` passes, so that an unverified service
+    /// gets no traffic.
     pub(crate) fn is_withholding(&self) -> bool {
         self.plan.withholds && !self.has_verified
     }
@@ -242,8 +243,8 @@ impl Turn {
         };
     }
 
-    /// Records the cluster's response to [`TurnAction::Confirm`]. `response` is `None` if the
-    /// cluster did not respond.
+    /// Records the cluster's answer to whether this host still holds its turn
+    /// ([`TurnAction::Confirm`]). `response` is `None` if the cluster did not respond.
     pub(crate) fn confirmed(&mut self, response: Option<&Response>, now: Instant) {
         self.task = Task::Due(now + REPEAT_PAUSE);
         let Some(response) = response else {
@@ -341,10 +342,10 @@ impl Turn {
         // Pause the phase's timeout during an outage of the cluster or the local daemon, or while
         // waiting for another hook, such as a load balancer's.
         //
-        // In the phases that test the change (`is_extension`), limit the pause to `EXTENSION_MAX`.
         // The change itself may have disconnected this host, and the turn must then time out so
-        // that it can roll back. Withdrawing services and announcing them again can pause without a
-        // limit.
+        // that it can roll back. So limit the pause to `EXTENSION_MAX` in the phases that test the
+        // change (`is_extension`). No limit applies while the turn withdraws services, or waits for
+        // the withdrawn services to be announced again.
         let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
             || self.phase == TurnPhase::Returning && !self.plan.withholds;
         if is_extension && self.clock.waited >= EXTENSION_MAX {
@@ -382,8 +383,8 @@ impl Turn {
         self.decide(observed)
     }
 
-    /// If the current phase's task is due, marks it as running and returns `action`. If not,
-    /// returns `Wait`.
+    /// Starts the current phase's task, such as `verify`, by returning `action` for the caller to
+    /// perform. Returns `Wait` instead if the task is not due.
     fn start(&mut self, action: TurnAction) -> TurnAction {
         if !matches!(self.task, Task::Due(due) if due <= self.now) {
             return TurnAction::Wait;

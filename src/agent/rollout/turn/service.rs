@@ -12,11 +12,9 @@ use crate::fleet::rollout::coordinator::rules::Rule;
 /// `etcd-announce@.service`.
 const RESTART_GRACE: Duration = Duration::from_secs(7);
 
-/// The time that a service may take to exit after the hook's command has sent it a signal.
-///
-/// If the service's announcer exits within this time after the command, and systemd gives no cause,
-/// the command is assumed to have stopped the service on purpose. The turn then does not expect the
-/// service back.
+/// The time after the hook's command within which a service's exit is attributed to a signal from
+/// that command. Applies only if systemd gives no cause for the exit. The stop then counts as
+/// deliberate, so the turn does not wait for the service to return.
 const SIGNAL_DELAY: Duration = Duration::from_millis(500);
 
 /// The time to wait for another host to take over when the only instance of a service has died.
@@ -111,8 +109,8 @@ impl TrackedService {
 
         match self.status.unit {
             // Count the exit as a crash, unless the announcer reports that the stop was requested.
-            // Trust that report only if the announcer started after the hook's command began
-            // (`has_started`), because an older announcer is reporting an earlier stop.
+            // Ignore that report if the announcer predates the hook's command (`!has_started`),
+            // because the report is then about an earlier stop.
             UnitProgress::Died => !(is_stop_requested && self.has_started),
             // Ignore a failure during a requested stop, because a process may exit with an error when told to stop.
             UnitProgress::Failed => {
@@ -123,10 +121,10 @@ impl TrackedService {
             // because, after a clean exit, systemd forgets that the unit had started.
             UnitProgress::Stopped if self.status.stop == Some(StopRequest::Restart) => true,
             UnitProgress::Starting | UnitProgress::Running => false,
-            // The unit's state does not show whether the service has crashed. Assume a crash if the
-            // service's announcer has exited without a stop request. Do so only after `verify` has
-            // passed (`Returning`), because an announcer can also restart while its service is
-            // fine.
+            // The unit's state does not show whether the service has crashed, so judge by its
+            // announcer. Assume a crash if the announcer has exited without a stop request, or was
+            // replaced. An announcer can also restart while its service is fine, so use this weak
+            // evidence only after `verify` has passed (`Returning`).
             UnitProgress::Unknown | UnitProgress::Stopped => {
                 let has_ended =
                     self.has_started && !is_running(&self.status) && self.status.stop.is_none();

@@ -131,8 +131,9 @@ impl Run {
                 }
                 self.enqueue_past(listing.missed(self.ledger.known(), handled));
             }
-            // Ignore a listing that comes from another cluster, or whose index is below `handled`.
-            // In both cases the watch breaks too, and the hook recovers when the watch reconnects.
+            // Ignore a listing that comes from another cluster, or that is older than the changes
+            // already handled. Either condition also breaks the hook's watch, and is dealt with
+            // when the watch reconnects.
             Ok(_) => {}
             Err(error) => self.print(&format!("cannot compare the keys with the state: {error}")),
         }
@@ -151,11 +152,11 @@ impl Run {
             .collect();
     }
 
-    /// Queues the changes that the watch missed because they had already left the event history.
-    /// `read` holds the keys and events that were fetched to reconstruct those changes.
+    /// Queues the changes that the watch missed because the cluster had already dropped their
+    /// events. `read` holds the keys and events that were fetched to reconstruct those changes.
     ///
-    /// `read` is `None` if the history was compacted during that fetch. The watch is then
-    /// restarted, to learn the oldest revision that is still available.
+    /// `read` is `None` if a compaction made that fetch fail. In that case, restarts the watch to
+    /// learn the oldest revision that is still available.
     pub(super) fn handle_gap(&mut self, read: Option<CatchUp>) {
         let Some(CatchUp {
             mut listing,
@@ -207,7 +208,8 @@ impl Run {
     }
 }
 
-/// Repeats a read until it succeeds, and reports the first error.
+/// Retries `read` until it succeeds. Shows each error in the hook's status, but logs only the
+/// first.
 pub(super) async fn retry<T>(
     client: &Client,
     plan: &Plan,

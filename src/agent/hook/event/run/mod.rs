@@ -36,7 +36,6 @@ use crate::client::Client;
 use crate::cluster::Address;
 use crate::util::backoff::jitter;
 
-/// The delay before a failed watch or read is retried.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// An error that stops an event hook although no shutdown was requested.
@@ -47,7 +46,7 @@ pub(crate) enum RunError {
     Cluster(ReadError),
     #[error("{0}")]
     State(StateError),
-    /// The task that watches the keys panicked.
+    /// The task that runs a hook panicked.
     #[error("watch failed: {0}")]
     Lost(JoinError),
     #[error("cannot install a signal handler: {0}")]
@@ -540,8 +539,6 @@ impl Run {
         });
     }
 
-    /// Copies the watched key and the last handled index into the hook's status, and then lets
-    /// `change` modify the status.
     fn update_status(&self, change: impl FnOnce(&mut HookStatus)) {
         self.notify.update(self.hook_name(), |status| {
             status.key = self.plan.subject.label();

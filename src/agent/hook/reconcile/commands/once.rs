@@ -106,8 +106,8 @@ pub(crate) async fn write_once(
         // The new files cannot be written now. Succeed anyway if the service already has usable
         // files.
         //
-        // Also accept the files of the hook's previous definition. An edit may have changed the
-        // output paths, but the service uses the old files until the host gets its turn.
+        // Check `plan.previous` too, because an edit of the hook may have changed its output paths.
+        // The service uses the old paths until the host gets its turn.
         if has_usable_files(&plan) || plan.previous.as_deref().is_some_and(has_usable_files) {
             print(
                 Some(&plan.name),
@@ -130,11 +130,11 @@ pub(crate) async fn write_once(
     }
 }
 
-/// Takes the exclusive lock that `etcdctl hook write` holds while it works on this hook. Closing
-/// the returned file releases the lock.
+/// Waits for the lock that `etcdctl hook write` holds while it works on this hook, and takes that
+/// lock. Closing the returned file releases it.
 ///
-/// `hook write` also locks the hook's state file, which would make a starting hook service fail.
-/// The service therefore calls this function first, to wait until `hook write` has finished.
+/// A starting hook service calls this to wait until `hook write` has finished. The service would
+/// otherwise fail, because `hook write` also holds a second lock, on the hook's state file.
 pub(crate) async fn lock_gate(plan: &StatePlan) -> Result<File, StateError> {
     let path = plan.state.with_file_name(format!(".{}.gate", plan.name));
     loop {
@@ -354,7 +354,8 @@ async fn install(attempt: &mut Attempt, prepared: Prepared) -> Result<(), OnceEr
     Ok(())
 }
 
-/// Returns whether the files that the hook last wrote or restored are in place. Needs no lock.
+/// Returns whether the files that the hook last wrote or restored are in place. The caller need not
+/// hold the lock on the hook's state file.
 fn has_usable_files(plan: &StatePlan) -> bool {
     if has_unchecked_files(plan) {
         return false;
@@ -373,8 +374,8 @@ fn has_usable_files(plan: &StatePlan) -> bool {
         return true;
     }
 
-    // Check for the existence of only those files that the hook has written before. The file of a
-    // newly added template may be missing until the hook gets its rollout turn.
+    // Require a file to exist only if the hook has written it before. The file of a newly added
+    // template may be missing until the hook gets its rollout turn.
     let mut dests = plan.files.iter().map(|file| &file.dest);
     let written: Vec<&PathBuf> = dests
         .clone()

@@ -62,7 +62,7 @@ impl<'a> Previewer<'a> {
         }
     }
 
-    /// Returns whether a hook watches one of the changed keys.
+    /// Returns whether the hook described by `plan` watches one of the changed keys.
     pub(crate) fn is_affected(&self, plan: &StatePlan) -> bool {
         let has_change =
             |subject: &Subject| self.changes.iter().any(|(key, _)| subject.has_key(key));

@@ -4,8 +4,8 @@
 //! If a template is stored in a key, the check renders it with the new values, because type errors
 //! appear only with actual values.
 //!
-//! A rendering error blocks the change only if the check had all the keys and environment variables
-//! that the real host has (`is_exact`).
+//! If the check lacks keys or environment variables that the real host has, a rendering error may
+//! be spurious, and does not block the change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -34,8 +34,8 @@ use crate::util::user_file::excerpt;
 /// further rendering is started.
 const RENDERING_MAX: Duration = Duration::from_secs(30);
 
-/// The placeholder for a value that the caller may not read. It parses as a number, as a boolean
-/// and as JSON.
+/// The value that a test rendering uses for a key that the caller may not read. `1` suits most
+/// templates, because it parses as a number, as a boolean and as JSON.
 const STAND_IN: &[u8] = b"1";
 
 /// The severity of a problem that was found by test-rendering templates with a proposed change.
@@ -99,8 +99,8 @@ impl<'a> Review<'a> {
     /// Checks that a hook's `vars` and templates are still valid after the proposed change. Covers
     /// only templates that are stored in keys.
     ///
-    /// `is_guessed` means that all that is known about the hook is which keys store its templates.
-    /// Its other settings, such as `syntax`, are then guesses.
+    /// Set `is_guessed` if only the keys of the hook's templates are known, and its other settings,
+    /// such as `syntax`, are guesses.
     pub(crate) async fn check(&mut self, hook: &RenderingHook, is_guessed: bool) {
         let Some(first_host) = hook.hosts.first() else {
             return;
@@ -377,8 +377,9 @@ impl HookKeys {
         }
     }
 
-    /// Returns whether `message` is about a key that was given a placeholder value because the
-    /// caller may not read it. The error might not occur with the real value.
+    /// Returns whether the error `message` is about a key in `stand_ins`. The caller may not read
+    /// those keys, so templates get placeholder values for them. The error might not occur with the
+    /// real value.
     fn is_about_stand_in(&self, message: &str) -> bool {
         self.stand_ins
             .iter()

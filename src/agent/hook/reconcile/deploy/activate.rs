@@ -56,9 +56,9 @@ pub(crate) struct TrialTerms {
     pub(crate) granted: TurnTerms,
     /// The digest of the key values that last succeeded on all hosts of the rollout.
     pub(crate) proven: Option<String>,
-    /// Whether this rollback undoes a failed change, rather than replacing lost files. If true, the
-    /// hook prefers to restore the files that last succeeded on all hosts. Files that have passed
-    /// only on this host may still fail later.
+    /// Whether this rollback undoes a failed change, rather than replacing lost files. If so, the
+    /// hook prefers to restore the files that last succeeded on all hosts, because files that have
+    /// succeeded only on this host may still prove faulty.
     pub(crate) undoes_change: bool,
     /// Whether a rollback skips `verify`, because `verify` is known to fail even with the last good
     /// files.
@@ -257,10 +257,10 @@ impl Attempt {
     ) -> Result<(), ApplyError> {
         if !turn.is_withholding() {
             if !self.record.services.is_empty() {
-                // Call `withhold` with no services, because the file that it writes also tells the
-                // announcers that a turn is running. An announcer that is stopped during a turn
-                // tries longer to reach the cluster and remove its key. Ignore an error, because
-                // nothing else depends on this file.
+                // No service has to be withdrawn, but call `withhold` anyway. The file that it
+                // writes tells the announcers that a turn is running, so a stopping announcer tries
+                // for longer to remove its key. Ignore an error, because nothing else depends on
+                // this file.
                 let _ = self.withhold(Selection::default());
             }
             return Ok(());
@@ -351,8 +351,9 @@ impl Attempt {
             activation.failure = Some((outcome, self.output.take()));
         }
 
-        // The command or `verify` has failed. Probe the cluster now, so that a cluster outage that
-        // has just begun is not mistaken for a failure of the service.
+        // If `verify` has failed after passing earlier (phase `Returning`), check now whether the
+        // cluster is reachable. An outage that has just begun could otherwise be mistaken for a
+        // failure of the service.
         if activation.turn.phase() == TurnPhase::Returning {
             activation.observer.probe_cluster().await;
         }

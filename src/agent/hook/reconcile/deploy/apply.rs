@@ -58,11 +58,12 @@ pub(crate) struct TrialRecovery {
     /// The last successfully applied files, if they have yet to be saved to disk for a future
     /// rollback.
     pub(crate) unsaved: Option<FileSet>,
-    /// The files that last succeeded on all hosts, while a rollback is restoring them. `None`
-    /// outside a rollback, or if the rollback restores this host's own last good files instead.
+    /// The files that the current rollback is restoring, if it returns to the version that last
+    /// succeeded on all hosts. `None` if it returns to this host's own last good files, or if no
+    /// rollback is running.
     pub(crate) proven: Option<FileSet>,
-    /// Open handles to the replaced files, which keep those files' disk blocks allocated. A
-    /// rollback first closes the handles, to free space for the files that it restores.
+    /// Open handles to the replaced files, which reserve disk space for a rollback. A rollback
+    /// first closes the handles, to free that space for the files that it restores.
     pub(crate) replaced: Vec<File>,
     /// Whether the hook's command succeeded during the last rollback, but a later step, such as
     /// `verify`, failed. The service may just have been slow to start, so the next rollback attempt
@@ -80,8 +81,8 @@ pub(crate) struct Withheld {
     pub(crate) selection: Selection,
 }
 
-/// A change that is ready to be activated: its new files have been written and have passed their
-/// checks.
+/// A change whose new files are ready to be installed. They have been written beside the old files,
+/// and have passed their templates' `check` commands.
 pub(crate) struct Change {
     index: u64,
     /// The digest of the watched keys. Empty for a hook with templates.
@@ -99,11 +100,14 @@ pub(crate) struct Change {
     /// The rendered files that are not written, because another program has edited them on disk and
     /// the hook sets `drift: report`.
     pub(crate) edited: Vec<Rendered>,
-    /// The new files, once they are in place and have passed the hook's check.
+    /// The new files, once they are in place and have passed the hook's `check`. Until they are
+    /// committed, dropping this field restores the old files.
     pub(crate) installed: Option<UncheckedFiles>,
-    /// The lock that keeps other hooks from making the same service load this hook's unchecked
-    /// files. It is declared after `installed`, so that dropping the change restores the old files
-    /// before it releases the lock.
+    /// The lock that keeps other hooks from reloading the same service while this hook's new files
+    /// are in place but unchecked.
+    ///
+    /// This field must be declared after `installed`, so that dropping the change restores the old
+    /// files before it releases the lock.
     pub(crate) service_lock: Option<Lock>,
     deferred: Option<DeferredWork>,
 }
@@ -224,7 +228,8 @@ impl ApplyError {
             || matches!(self, Self::Write(error) if error.is_disk_full())
     }
 
-    /// Returns whether a command was terminated because the process is stopping.
+    /// Returns whether a command was terminated because the process that runs the hooks is shutting
+    /// down.
     pub(crate) fn is_shutdown(&self) -> bool {
         matches!(
             self,
@@ -517,9 +522,11 @@ impl Attempt {
     }
 }
 
-/// Returns whether disk syncs, such as those of the state file and the new files, may run
-/// concurrently. Always false for a hook with `check`, `verify`, rollback or `rollout`, because
-/// such a hook may have to undo its change.
+/// Returns whether the hook may save time by running disk syncs concurrently, with each other and
+/// with its command.
+///
+/// Always false for a hook that may have to undo its change: one with a top-level `check`,
+/// `verify`, rollback or `rollout`.
 fn overlaps_disk_work(plan: &StatePlan) -> bool {
     // Limit the number of files, because concurrent syncing keeps up to three extra descriptors
     // open per file.
@@ -548,9 +555,9 @@ fn write_new(
     restore_old_files(plan)?;
     plan.create_directories()?;
 
-    // To save time, a new file may be left open and synced later. Do not allow that if any template
-    // has a `check` command. The command may execute the new file, which fails while the file is
-    // open for writing.
+    // Sync and close each new file at once if any template has a `check` command. The command may
+    // execute the file, which fails while the file is open for writing. Without a check, the sync
+    // may be delayed to save time.
     let has_checks = plan.files.iter().any(|file| file.check.is_some());
     let is_sync_delayed = overlaps_disk_work(plan) && !has_checks;
 

@@ -14,16 +14,16 @@ use crate::agent::hook::reconcile::plan::FilePlan;
 use crate::agent::hook::reconcile::storage::unchecked::UncheckedFiles;
 use crate::agent::hook::shutdown::Stage;
 
-/// The maximum wait for the lock in `lock_service`, which keeps one hook from making a service load
-/// another hook's unchecked files. After this time, a hook proceeds without the lock, to avoid a
-/// deadlock between hooks.
+/// The maximum wait for the lock in `lock_service`. After this time, a hook proceeds without the
+/// lock, to avoid a deadlock between hooks.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The polling interval while another hook holds a service's lock.
 const LOCK_EVERY: Duration = Duration::from_millis(50);
 
-/// The time to wait after another hook of the same service has released the service's lock. The
-/// other hook may only have sent a reload signal, so the service may still be reading its files.
+/// The pause before a hook installs its unchecked files, if it had to wait for another hook in
+/// `lock_service`. The other hook's command may return as soon as it has sent a reload signal, so
+/// the service may still be reading the files.
 const RELOAD_GRACE: Duration = Duration::from_secs(1);
 
 impl Attempt {

@@ -52,13 +52,13 @@ struct ClusterState {
 /// The earlier states of a systemd unit, from which a restart or a crash is detected.
 #[derive(Default)]
 struct UnitHistory {
-    /// The unit's name and its state before the command, or `None` if the unit is unknown.
+    /// The unit's name, and its state before the hook's command ran. `None` if no unit was found
+    /// for the service.
     before: Option<(String, UnitState)>,
     /// The unit's state when a start or restart was first detected after the hook's command. Later
     /// states are compared with it to detect a crash.
     started: Option<UnitState>,
-    /// The time of the last systemd query for this unit, and the state that the service's announcer
-    /// had then.
+    /// The time of the last systemd query for this unit, and the announcer's state at that time.
     queried: Option<(Instant, Announcement)>,
     progress: UnitProgress,
 }
@@ -80,7 +80,8 @@ impl Observer {
         }
     }
 
-    /// Returns the statuses of this host's announcers, or an empty list if the host's report cannot be read.
+    /// Returns the statuses of this host's announcers. The list is empty if there are no services
+    /// to observe, or if the host's report cannot be read.
     pub(crate) async fn read_announcers(&self) -> Vec<Item> {
         if self.services.is_empty() {
             return Vec::new();

@@ -23,7 +23,8 @@ pub(crate) struct TurnProcess {
     task: JoinSet<Outcome>,
     /// The shutdown signal for the child process alone. Sending it does not stop the hook.
     stage: watch::Sender<Stage>,
-    /// The configured timeout, which is only used to report `Outcome::TimedOut`.
+    /// The configured timeout, kept only for reporting in `Outcome::TimedOut`. The caller enforces
+    /// the timeout by calling `time_out`.
     limit: Duration,
     is_timed_out: bool,
 }

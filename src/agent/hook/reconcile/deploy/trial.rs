@@ -85,9 +85,9 @@ impl Attempt {
         let state = prepared.state.clone();
         let mut change = self.write_and_check(prepared).await?;
         if change.needs_command() {
-            // The files on disk matched `prepared` a moment ago, so another program must have just
-            // changed one. Do not mark `prepared` as applied. The hook will detect the edit the
-            // next time that it checks its files.
+            // A file now differs from `prepared`, although it matched a moment ago, so another
+            // program must have edited it. Do not mark `prepared` as applied. The hook will detect
+            // the edit the next time that it checks its files.
             return Ok(());
         }
 
@@ -97,8 +97,10 @@ impl Attempt {
     }
 
     /// Installs the newly rendered files, and runs the hook's command and `verify`. Returns false
-    /// if there was nothing to do. For a hook with `verify`, rollback or `rollout`, a call normally
-    /// runs the commands even if the files on disk are already up to date.
+    /// if there was nothing to do.
+    ///
+    /// A hook with `verify`, rollback or `rollout` normally runs its commands even if the files on
+    /// disk are already up to date.
     ///
     /// If an error occurs once files may have been replaced, `record.is_command_pending` stays set,
     /// so that the next attempt runs the command.
@@ -213,11 +215,11 @@ impl Attempt {
         }
 
         if self.plan.verify.is_some() {
-            // Run only `verify`. With `is_resumed` set to `true`, `withdraw` just begins the turn:
-            // no service is withdrawn, and the command is skipped.
+            // Run only `verify`. Passing `true` (`is_resumed`) makes `withdraw` leave the services
+            // announced, and makes the turn skip the command.
             //
-            // `hold` is how long `verify` must keep passing. Default it to zero, because the
-            // service is not restarted.
+            // `verify` must keep passing for `hold`. Use zero unless the hook sets `healthy-for`,
+            // because the service is not restarted.
             let terms = TrialTerms {
                 hold: self.plan.hook.healthy_for.unwrap_or_default(),
                 ..terms.clone()

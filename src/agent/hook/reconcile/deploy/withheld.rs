@@ -31,23 +31,22 @@ impl Attempt {
         self.recovery.withheld = Withheld::default();
     }
 
-    /// Lets announcers announce the services again that the hook withdrew for a change.
+    /// Allows the services that the hook withdrew for a change to be announced again.
     ///
-    /// Services named in the hook's `services` setting must get no traffic while their files are
-    /// unverified. So if such services are withdrawn, does nothing while the hook's command is
-    /// pending.
+    /// Does nothing if the change is unfinished (`is_command_pending`) and the withdrawal covers
+    /// services from the hook's `services` setting. Those services must get no traffic while their
+    /// files are unverified.
     pub(crate) fn release_unless_pending(&mut self) {
         if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
             self.release_services();
         }
     }
 
-    /// Takes over or releases the file with which the hook kept its services unannounced before it
-    /// restarted (its *lease file*).
+    /// Decides after a restart whether the hook's services stay withdrawn. Takes over or releases
+    /// the *lease file*, which tells announcers to keep them withdrawn.
     ///
-    /// If the hook withdraws its services during a change, and its command is still pending, the
-    /// services stay unannounced. This keeps clients away from a service whose files are
-    /// unverified.
+    /// They stay withdrawn if the hook is configured to withdraw them during changes, and its
+    /// command is still pending. This keeps clients away from a service whose files are unverified.
     pub(crate) fn inherit_lease(&mut self) {
         if self.plan.withholds() && self.record.is_command_pending {
             let selection = Selection {

@@ -41,8 +41,7 @@ pub(crate) struct TreeRequest {
     pub(crate) is_linearizable: bool,
 }
 
-/// The state of a watch that hooks on the same keys share. The watch's task publishes it to those
-/// hooks.
+/// The state that a watch's task publishes to its hooks. Hooks with the same keys share one watch.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FeedState {
     /// A counter that tells hooks to render again. It increases when a watch event or a full read
@@ -83,8 +82,7 @@ pub(crate) struct Follower {
     /// The cluster member that serves each watch; `None` while the watch is not established.
     members: Vec<Option<Address>>,
     phase: Phase,
-    /// The store index at which the local copy of the keys became current, after startup or after
-    /// the latest interruption.
+    /// The store index from which the keys have been watched without interruption.
     start: u64,
     waiting: Vec<TreeRequest>,
     /// The time at which to ask the members whether the watches have caught up. A snapshot of the
@@ -396,8 +394,9 @@ impl Follower {
     /// Starts taking a consistent snapshot of the keys, at index `at_least` or later.
     ///
     /// The watches advance independently, so the snapshot must wait until all of them have reached
-    /// one index, the *barrier*. Picks a barrier that is not in the middle of a transaction, and
-    /// checks the watches against it. If no barrier can be found, rereads all keys instead.
+    /// one index, the *barrier*. This function picks a barrier that does not split a transaction,
+    /// and checks which watches have reached it. If no barrier can be found, it rereads all keys
+    /// instead.
     async fn set_barrier(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
         let at_least = at_least.max(self.replica.index());
         self.replica.barrier = self.find_barrier(at_least).await;

@@ -82,11 +82,11 @@ impl Replica {
         self.snapshot.clone()
     }
 
-    /// Replaces the cached keys with freshly read `trees`, which must include every change received
-    /// so far. Buffered watch events are therefore discarded.
+    /// Replaces the cached keys with freshly read `trees`, and discards the buffered watch events.
+    /// `trees` must already include every change received so far.
     ///
-    /// Returns the highest index of the discarded events. The hook must still report that index as
-    /// applied, because an announcer that caused the event may be waiting for that report.
+    /// Returns the highest index of the discarded events, which the hook must still report as
+    /// applied. An announcer may be waiting for the hook to apply its write at that index.
     pub(crate) fn replace(&mut self, trees: Vec<Tree>) -> Option<u64> {
         for (part, tree) in self.parts.iter_mut().zip(trees) {
             part.reached = tree.index;
@@ -116,9 +116,9 @@ impl Replica {
                 // Drop events up to revision `part.reached`, because the tree is already current at
                 // that revision.
                 //
-                // `reached` can be ahead of the watch, because it also advances when a direct query
-                // finds the keys unchanged. That query cannot see a key that was created and
-                // deleted again, but the watch still delivers both events.
+                // Such events can arrive if a key was created and then deleted again. A direct
+                // query then finds the keys unchanged, and may advance `reached` before the watch
+                // has delivered the two events.
                 events.retain(|event| revision_of(event) > part.reached);
 
                 let due = events.partition_point(|event| revision_of(event) <= limit);

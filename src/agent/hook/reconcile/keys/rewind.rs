@@ -20,11 +20,11 @@ use crate::fleet::rollout::View;
 enum PastSource {
     /// The store's own history of v2 events or v3 revisions.
     Store,
-    /// The store's history at a later index, used if the wanted index has already been dropped from
-    /// that history.
+    /// The store's history, read just before the first known write to the watched keys after the
+    /// wanted index. Used if the wanted index itself is no longer in the history.
     ///
-    /// The later index is just before the next known write to the watched keys, so the keys
-    /// probably still had the wanted values. `read_past` verifies this by comparing digests.
+    /// The keys probably still had the wanted values at that point. `read_past` verifies this by
+    /// comparing digests.
     RecentStore,
     /// The audit log that `etcdctl history` shows. It has only the changes below the key prefixes
     /// that it tracks.
@@ -49,9 +49,9 @@ pub(crate) async fn read_past(
     ] {
         let mut parts = present.clone();
         for (part, subject) in parts.iter_mut().zip(subjects) {
-            // Ignore a failure to reconstruct the earlier keys. If nothing has changed since
-            // `wanted.index`, the current keys are already correct. The digest comparison below
-            // rejects a wrong result.
+            // Ignore a failure to rewind the keys to `wanted.index`, because they may not have
+            // changed since that index. If the keys are wrong, the digest comparison below rejects
+            // them.
             let _ = timeout(
                 SETTLE_MAX,
                 rewind(client, subject, part, source, wanted.index),

@@ -103,10 +103,12 @@ pub(crate) async fn read_part(
     earlier: Option<&Tree>,
     warnings: &mut Warnings,
 ) -> Result<Tree, ReadError> {
-    // Read the keys. The user may lack permission for some of them, so also note which keys this
-    // read covers (`listed`), and which the watch covers (`watched`). In v3 the two can differ: if
-    // a key outside the watch's range does not exist yet, the read is complete, but the watch would
-    // miss its creation.
+    // Read the keys, and note which of them this read covers (`listed`) and which the watch covers
+    // (`watched`). Missing permissions can restrict both.
+    //
+    // The two differ in v3 if the watch covers only the descendants of the hook's key, and that key
+    // is known not to exist. The read is then complete, but the watch would miss the key's
+    // creation.
     let (mut tree, listed, watched) = if subject.api == Api::V2 {
         let (index, node, coverage) = listing::read_tree(client, subject, index).await?;
         (Tree::new(&subject.key, index, node), coverage, coverage)
@@ -136,14 +138,15 @@ pub(crate) async fn read_part(
     Ok(tree)
 }
 
-/// Brings every tree in `parts` up to the store index of the last tree, so that they form one
-/// consistent snapshot. Their indices can differ, because they were read one after another. On
-/// failure, returns the watched key of the tree that could not be updated.
+/// Turns `parts`, which were read one after another, into one consistent snapshot at the store
+/// index of the last tree. On failure, returns the watched key of the tree that could not be
+/// brought to that index.
 ///
-/// - By default, replays the events that each tree has missed.
-/// - With `may_compare`, reads each tree's keys again. If they are unchanged, assumes that the tree
-///   is valid at the newer index too. This check misses a key that existed only between the two
-///   reads, so the caller tries replays first.
+/// `may_compare` selects the method:
+///
+/// - If false, replays the events that each earlier tree has missed.
+/// - If true, rereads each earlier tree, and accepts it if nothing has changed. This misses a key
+///   that existed only between the two reads, so the caller tries replays first.
 async fn align<'s>(
     client: &Arc<Client>,
     subjects: &'s [Subject],

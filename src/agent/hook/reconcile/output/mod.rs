@@ -27,7 +27,8 @@ pub(super) const NEW: &str = ".etcd-new-";
 /// The name prefix of an old file that is kept until all files are replaced.
 const UNDO: &str = ".etcd-undo-";
 
-/// The name prefix of an old file that is kept until the hook's check has passed.
+/// The prefix of the temporary name under which a replaced file is kept, so that it can be restored
+/// if the hook's `check` fails.
 pub(super) const KEPT: &str = ".etcd-kept-";
 
 /// The desired content, mode and owner of an output file.
@@ -112,9 +113,9 @@ pub(crate) struct NewFile {
 /// destination's extension, because the command may depend on it. The file is removed on drop.
 pub(super) struct CheckedFile {
     pub(super) path: PathBuf,
-    /// The file's path, resolved through the open descriptor in `_directory`. Dropping this field
-    /// deletes the file, which needs the descriptor. So this field must be declared before
-    /// `_directory`.
+    /// A guard that deletes the file on drop, using a path that goes through the open descriptor in
+    /// `_directory`. Keep this field above `_directory`, so that it is dropped while that
+    /// descriptor is still open.
     temporary: TempPath,
     _directory: Target,
     is_copy: bool,
@@ -355,8 +356,8 @@ impl NewFile {
         to_temporary(&self.old, UNDO)
     }
 
-    /// Syncs the new file, renames it into place, and syncs the directory. The caller must already
-    /// have preserved the old file.
+    /// Syncs the new file, renames it into place, and syncs the directory. Keeps no backup of the
+    /// old file, so the caller must save one first.
     pub(super) fn install(&self) -> io::Result<()> {
         self.sync()?;
         install(&self.temporary, &self.old)?;

@@ -17,7 +17,8 @@ use crate::agent::hook::{PrintLine, status};
 /// being copied.
 const SETTLE_TIME: Duration = Duration::from_secs(15);
 
-/// The interval at which the template is polled. New content counts as complete after one interval without a change.
+/// The interval at which an empty template file is polled for new content. The content counts as
+/// complete after one interval without a change.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Waits for new content in a template file that was just truncated, because rendering it now would
@@ -74,8 +75,8 @@ async fn wait_until_settled(source: &Path) {
     }
 }
 
-/// Returns whether a file was recently truncated to zero bytes. The file's ctime gives the time, so
-/// a truncation from before the hook started is detected too.
+/// Returns whether a file was recently truncated to zero bytes. Uses the file's ctime, so it also
+/// detects a truncation from before the hook started.
 fn is_newly_empty(source: &Path) -> bool {
     source.metadata().is_ok_and(|found| {
         let age = status::now().abs_diff(found.ctime().cast_unsigned());

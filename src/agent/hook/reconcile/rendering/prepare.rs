@@ -50,7 +50,7 @@ pub(crate) struct Prepared {
     /// templates, it is the digest of the keys.
     pub(crate) digest: String,
     /// The metadata of the hook's output and source files, for detecting later edits. It is taken
-    /// before the templates are read.
+    /// before the templates are read, so that an edit during rendering is detected too.
     pub(crate) signature: Signature,
     /// The result of rereading the hook file and its templates. Set only for a hook with `rollout`.
     pub(crate) sources: SourceCheck,
@@ -62,8 +62,8 @@ pub(crate) struct Prepared {
 pub(crate) struct SourceCheck {
     /// The digest of the hook's settings and template files.
     pub(crate) digest: String,
-    /// The sequence number of the latest request from `etcdctl rollout wait` that this hook has
-    /// answered, by rereading its file and keys.
+    /// The sequence number of the last request that this hook has confirmed. `etcdctl rollout wait`
+    /// sends these requests to make hooks reread their files and keys.
     pub(crate) confirmed: u64,
     /// Whether the hook file on disk differs from the running version. Checked only when `etcdctl
     /// rollout wait` asks the hook to confirm that it is up to date.
@@ -71,12 +71,11 @@ pub(crate) struct SourceCheck {
 }
 
 impl SourceCheck {
-    /// Hashes the hook's settings and templates, and answers a request from `etcdctl rollout wait`
-    /// to confirm that the hook is up to date. The hook confirms only if its file on disk matches
-    /// the running version.
+    /// Hashes the hook's settings and templates, and checks on request that the hook is up to date.
     ///
-    /// `probe` is the number of the latest request, and `confirmed` is the number of the last
-    /// request that the hook has confirmed.
+    /// `etcdctl rollout wait` sends these requests, which are numbered. `probe` is the latest
+    /// number, and `confirmed` is the last number that the hook has confirmed. The hook confirms a
+    /// new request only if its YAML file still matches the definition that is running.
     pub(crate) fn run(plan: &StatePlan, probe: u64, confirmed: u64) -> Self {
         // Use a constant digest if the hook's definition is stored in a key. Edits to that
         // definition are already detected as key changes.
@@ -210,7 +209,8 @@ async fn run_job(
     Ok(rendering)
 }
 
-/// Does work on another thread, so that a slow disk or a large tree does not hold up the other hooks.
+/// Runs `work` on a blocking thread, so that a slow disk or a large number of keys does not delay
+/// the other hooks.
 async fn run_off_thread<T: Send + 'static>(
     plan: &Arc<StatePlan>,
     tree: &Arc<Tree>,

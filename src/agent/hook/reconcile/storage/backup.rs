@@ -70,8 +70,8 @@ pub(crate) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<
         Ok(true) => lines.push(String::from(
             "restored the old files, because the hook ended before it had accepted the new ones",
         )),
-        // Skip the removal of temporary files, because it would also delete the old files that
-        // could not be restored.
+        // Return early, because the old files are still saved as temporary files, which
+        // `remove_temporaries` below would delete.
         Err(error) => return vec![format!("warning: {error}")],
     }
 

@@ -37,13 +37,12 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     claims.collect()
 }
 
-/// Sets `is_command_pending` if this hook was renamed while its command was pending. Without this,
-/// the renamed hook could find its files up to date, skip the command, and leave the service down.
-/// Applies only to hooks that are defined in keys.
+/// Sets `record.is_command_pending` if this hook was renamed while its command was pending. Without
+/// this, the renamed hook could find its files up to date, skip the command, and leave the service
+/// down. Applies only to hooks that are defined in keys.
 ///
-/// The hook's old name is read from the lock files of its outputs. Call this before [`claim`],
-/// which writes the new name there. Saves `record` at once, because the rename is undetectable
-/// after that.
+/// Call this before [`claim`]. The rename is detected from the hook name in each output's lock
+/// file, and `claim` overwrites that name. For the same reason, this saves `record` at once.
 pub(crate) fn inherit_pending_command(
     plan: &StatePlan,
     file: &RecordFile,

@@ -178,9 +178,9 @@ pub(crate) fn list_drift(record: &RenderRecord) -> Vec<Drift> {
     changes.collect()
 }
 
-/// Returns the updated record of how another program has edited one of the hook's files. `known` is
-/// the edit recorded so far, and `found` is the edit now seen on disk. `leaves_edits` is true if
-/// the hook sets `drift: report`.
+/// Returns the updated record of an external edit to one of the hook's files. `known` is the edit
+/// recorded so far, and `found` is the edit now seen on disk. `leaves_edits` is true if the hook
+/// only reports edited content instead of restoring it (`drift: report`).
 fn merge(
     known: Option<ForeignChange>,
     found: Option<ForeignChange>,

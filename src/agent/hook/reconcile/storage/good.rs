@@ -82,9 +82,9 @@ impl FileSet {
             .retain(|dest, _| plan.files.iter().any(|file| file.dest == *dest));
         set.complete(plan, record)?;
 
-        // `set`, the saved copy of the last good files, is stale if a full disk kept it from being
-        // updated. `record.files` has the correct digests. If `set` does not match them but the
-        // installed files do, return the installed files.
+        // Use the installed files as the last good files if they match the digests in
+        // `record.files` and the saved copy (`set`) does not. This happens if a full disk kept the
+        // copy from being updated.
         if !record.is_command_pending
             && !set.has_digests(&record.files)
             && let Ok(present) = Self::capture(plan)
@@ -146,8 +146,9 @@ impl FileSet {
         Ok(())
     }
 
-    /// Replaces this set's copy of `file` with the template's output. Called if the copy, which was
-    /// read from disk, contains another program's edit. A rollback must not restore that edit.
+    /// Sets the content that a rollback restores for `file` to the template's output. Call this if
+    /// the content that was saved from disk includes another program's edit, which a rollback must
+    /// not restore.
     pub(crate) fn set_content(&mut self, file: &Rendered) {
         if let Some(Entry::File { base64, .. }) = self.files.get_mut(&file.dest) {
             *base64 = STANDARD.encode(&file.content);
@@ -182,9 +183,11 @@ impl FileSet {
             .collect()
     }
 
-    /// Records that these files replace `previous` as the last good files. Takes over
-    /// `previous.lineage`, which lets a rollback return to the files that last succeeded on all
-    /// hosts. `state` is the digest of the keys from which the new files were rendered.
+    /// Records that these files replace `previous` as the last good files. `state` is the digest of
+    /// the keys from which these files were rendered.
+    ///
+    /// Keeps the record of earlier files (`lineage`), so that a rollback can still return to the
+    /// files that last succeeded on all hosts.
     pub(crate) fn follow(&mut self, previous: Self, state: &str) {
         let replaced = previous.to_contents();
         self.lineage = previous.lineage;
@@ -194,13 +197,15 @@ impl FileSet {
         self.lineage.add_state(state);
     }
 
-    /// Discards the older of the hook's two saved sets of files, unless a rollback would restore
-    /// it.
+    /// Discards the set of files that preceded the last good files, unless a rollback would restore
+    /// that older set.
     ///
-    /// A rollback prefers the files rendered from `proven`, the version of the keys that succeeded
-    /// on all hosts. So the older set is kept only if it is the sole set rendered from `proven`. It
-    /// must also differ from `wanted`, the files about to be applied, or restoring it would undo
-    /// nothing.
+    /// A rollback prefers files rendered from `proven`, the version of the keys that succeeded on
+    /// all hosts. So the older set is kept only if both conditions hold:
+    ///
+    /// - It was rendered from `proven`, and the last good files were not.
+    /// - It differs from `wanted`, the files about to be applied. Restoring identical files would
+    ///   undo nothing.
     pub(crate) fn keep_proven(&mut self, proven: Option<&str>, wanted: &BTreeMap<PathBuf, String>) {
         self.lineage.keep_proven(proven);
         if self

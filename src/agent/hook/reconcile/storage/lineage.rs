@@ -1,9 +1,9 @@
 //! Keeps an older set of a hook's rendered files, so that a rollback can restore the version that
 //! last succeeded on all hosts. That version is called *proven*.
 //!
-//! This host's last good files are not enough, because they may still fail later in the rollout. At
-//! its next turn, the host learns which version is proven, and discards the older set unless a
-//! rollback needs it.
+//! The files that last succeeded on this host are not always proven, because the same change may
+//! still fail on another host. At its next turn, this host learns which version is proven, and
+//! discards the older set unless a rollback needs it.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -19,8 +19,9 @@ pub(crate) type Contents = BTreeMap<PathBuf, String>;
 
 /// The data that lets a hook roll back to the files that last succeeded on all hosts.
 ///
-/// This host's last good files may have succeeded only here, so `earlier` can hold one older set of
-/// files. For both sets, `values` records which key values the files were rendered from.
+/// A change that has succeeded on this host may still fail on another, so `earlier` can keep one
+/// older set of files. Each set is identified by digests of the key values from which it was
+/// rendered.
 ///
 /// Releases older than 0.4.0 ignore this data, and drop it when they save.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,12 +43,12 @@ impl Lineage {
         self.values.is_empty()
     }
 
-    /// Records that a change has succeeded on this host. `contents` holds the previous last good
-    /// files, which the change has replaced.
+    /// Records that a change has succeeded on this host. `contents` holds the good files that the
+    /// change has replaced.
     ///
-    /// The change may still fail on other hosts, so saves `contents` in `self.earlier` for a
-    /// rollback. Does not overwrite files that are already there, because a rollback should return
-    /// to the files that last succeeded on all hosts.
+    /// Saves `contents` in `self.earlier` for a rollback, because the change may still fail on
+    /// other hosts. If `self.earlier` is already set, keeps those older files instead, because a
+    /// rollback should return to the files that last succeeded on all hosts.
     pub(crate) fn replace_files(&mut self, contents: Contents) {
         let values = std::mem::take(&mut self.values);
         if self.earlier.is_none() && !values.is_empty() {
@@ -55,7 +56,8 @@ impl Lineage {
         }
     }
 
-    /// Records that the key values with the digest `state` produce the last good files.
+    /// Records that the last good files can be rendered from the version of the keys whose digest
+    /// is `state`.
     pub(crate) fn add_state(&mut self, state: &str) {
         let values = to_values(state);
         self.values.retain(|known| *known != values);
@@ -65,9 +67,9 @@ impl Lineage {
 
     /// Discards the older set of rendered files (`self.earlier`), unless a rollback may need it.
     ///
-    /// A rollback may return to the key values that last succeeded on all hosts, whose digest is
-    /// `state`. So the older set is kept if it is the only saved set that was rendered from those
-    /// values.
+    /// `state` is the digest of the key values that last succeeded on all hosts, to which a
+    /// rollback may return. The older set is kept if it was rendered from those values and the
+    /// newer set was not.
     pub(crate) fn keep_proven(&mut self, state: Option<&str>) {
         let is_proven =
             |values: &[String]| state.is_some_and(|state| values.contains(&to_values(state)));
@@ -81,9 +83,9 @@ impl Lineage {
         }
     }
 
-    /// Returns the files that preceded this host's last good files, if they were kept. A rollback
-    /// uses them to return to the version that last succeeded on all hosts. The returned `Lineage`
-    /// identifies the key values from which they were rendered.
+    /// Returns the older files that were kept for a rollback, if any, and a `Lineage` that
+    /// identifies their key values. They are needed if this host's last good files have not
+    /// succeeded on all hosts.
     pub(crate) fn into_earlier(self) -> Option<(Self, Contents)> {
         let EarlierFiles { values, contents } = self.earlier?;
         Some((

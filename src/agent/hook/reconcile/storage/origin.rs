@@ -112,7 +112,8 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
     // Normally it waits for all of them, because announcers rewrite their keys one by one, and a
     // load balancer must not get a partial backend list.
     //
-    // In two cases, finding one of those keys is taken to mean that the data is back:
+    // `suffices` tests whether a single key is enough to show that the data is back. A key that
+    // exists in the new cluster is enough in two cases:
     //
     // - The key has no TTL or lease, so it comes from an operator instead of an announcer.
     // - The cluster received all its keys at once, for example from a backup (`is_successor`).
@@ -123,9 +124,8 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         ..Hold::default()
     };
     let Some(origin) = origin else {
-        // The hook would normally wait for the keys that it used before, but releases up to 0.2.0
-        // did not record them (`origin`). Instead, keep the hook paused until the new cluster has
-        // any watched key that passes `suffices`.
+        // `origin` lists the keys to wait for, but releases up to 0.2.0 did not record it. Without
+        // that list, pause the hook until any watched key in the new cluster passes `suffices`.
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
 

@@ -61,9 +61,9 @@ pub(crate) struct RenderRecord {
     /// The services that the host announced before the pending change. Release 0.2.0 ignores this field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) services: Vec<LocalService>,
-    /// A digest of the pending change's files and settings, present if the change was interrupted
-    /// after its command had succeeded. It lets the hook resume the change without rerunning the
-    /// command. Release 0.2.0 ignores this field.
+    /// A digest of an interrupted change's files and settings. Set only if the hook's command had
+    /// already succeeded, so that the hook can resume the change without rerunning the command.
+    /// Release 0.2.0 ignores this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holding: Option<String>,
     /// The last external change to each output file. Release 0.3.0 ignores this field.
@@ -85,7 +85,8 @@ pub(crate) struct RenderRecord {
     /// than 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hook: Option<KeySource>,
-    /// Whether the hook had succeeded with a different watched key, before its `key` setting was edited.
+    /// Whether this record was reset by an edit of the hook's `key` setting, after the hook had
+    /// already succeeded. It keeps the next run from counting as the hook's first.
     #[serde(skip)]
     pub(crate) had_other_key: bool,
 }
@@ -136,11 +137,10 @@ impl RenderRecord {
     /// Updates the record to match the hook's settings, which may have been edited since the record
     /// was saved. In particular:
     ///
-    /// - Selects the state file's format: 2 for a hook with `verify`, rollback or `rollout`, and 1
-    ///   for any other hook.
-    /// - Deletes the files saved for a rollback if rollback is off.
-    /// - Also deletes them if the record has format 1. The hook has then run without rollback, so
-    ///   those files may be stale.
+    /// - Deletes the files saved for a rollback if rollback is now off.
+    /// - Also deletes those files if the saved record has no `format`. That means that the hook
+    ///   last ran without rollback, so the files may be stale.
+    /// - Sets `format` if the hook uses `verify`, rollback or `rollout`, and clears it otherwise.
     pub(crate) fn adapt(&mut self, plan: &StatePlan) -> Result<(), StateError> {
         let had_good = plan.good_path().exists();
         if self.format.is_none() || !plan.rolls_back {
@@ -228,9 +228,9 @@ pub(crate) fn request_retry(directory: &Path, name: &str) -> Result<(), RetryErr
     if !record.has_rolled_back() {
         return Err(RetryError::NotRolledBack(name.to_owned()));
     }
-    // Refuse a local retry if the hook uses `rollout`. Its failure has halted the rollout for all
-    // hosts, so the retry must go through the cluster. Only such a hook records a digest of its
-    // keys in `view.state`.
+    // Refuse a local retry if the hook uses `rollout`, which is the case if `view.state` is set.
+    // The hook's failure has halted the rollout for all hosts, so the retry must go through the
+    // cluster.
     if matches!(&record.progress, Some(Progress::Undone { view, .. }) if !view.state.is_empty()) {
         return Err(RetryError::Halted(name.to_owned()));
     }
@@ -249,17 +249,14 @@ pub(crate) struct RecordFile {
 }
 
 impl RecordFile {
-    /// Locks and reads the hook's state file, which records what the hook last applied. Starts a
-    /// fresh record if the file is damaged.
+    /// Locks and reads the hook's state file, which records what the hook last applied.
     ///
-    /// If the hook now watches a different `key`:
+    /// Starts a fresh record if the file is damaged, or if the hook now watches a different `key`.
+    /// The hook then detects changes by comparing its rendered files with those on disk. After a
+    /// change of `key`, a command that has yet to run stays pending.
     ///
-    /// - The record is kept if the hook is defined in the cluster, and stays in the same keyspace.
-    ///   A rollback needs the previous definition from the record.
-    /// - Any other hook gets a fresh record, in which a pending command stays pending.
-    ///
-    /// With a fresh record, the hook detects changes by comparing its rendered files with those on
-    /// disk.
+    /// A hook whose definition is stored in the cluster keeps its record if the new `key` is in the
+    /// same keyspace. It needs the previous definition from that record for a rollback.
     ///
     /// # Errors
     ///
@@ -274,10 +271,9 @@ impl RecordFile {
         }
         let mut record: RenderRecord = serde_json::from_value(json).unwrap_or_default();
 
-        // A change of the hook's watched key normally resets the record (see below). But a hook
-        // that is defined in the cluster needs `record.hook`, its previous definition, for a
-        // rollback. Keep such a hook's record, provided that the old and the new watched key are in
-        // the same keyspace.
+        // The code below resets the record if the hook's watched key has changed. Prevent that for
+        // a hook that is defined in the cluster, because a rollback needs its previous definition
+        // (`record.hook`). A move to the other keyspace (v2 or v3) still resets the record.
         if record.hook.is_some() && record.key.starts_with("v3:") == key.starts_with("v3:") {
             record.key = key.to_owned();
         }

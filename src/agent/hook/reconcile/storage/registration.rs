@@ -97,12 +97,12 @@ impl Note {
         hook.is_ok_and(|hook| !self.is_rollout_of(&hook))
     }
 
-    /// Returns whether a hook that is defined in a key has left this rollout, because its
-    /// definition was removed or edited.
+    /// Returns whether this hook, which is defined in a key, no longer belongs to the rollout
+    /// `self.group`. That happens if the definition is removed, or is edited so that it no longer
+    /// uses this rollout.
     ///
-    /// An edit can move a state hook to another rollout, but the hosts apply that edit by taking
-    /// turns in the old rollout. The hook therefore stays in the old rollout until the new
-    /// definition has succeeded.
+    /// An edited state hook stays in the old rollout until the new definition has succeeded,
+    /// because the hosts take turns in that rollout to apply the edit.
     fn is_obsolete_for_key_hook(&self, state: &Path) -> bool {
         let name = &self.group.hook;
         let Ok(hooks) = read_key_hooks(&self.directory, state) else {

@@ -24,8 +24,8 @@ use crate::host::atomic_file::{self, remove_if_exists, sync_directory_of};
 /// crash.
 const FORMAT: u32 = 1;
 
-/// New files that have replaced the old files so that the hook's `check` can test them. Dropping
-/// this without a commit restores the old files.
+/// A guard for new files that are installed provisionally, so that the hook's `check` can test them
+/// in place. Dropping the guard without a commit restores the old files.
 pub(crate) struct UncheckedFiles {
     plan: Arc<StatePlan>,
     dests: Vec<PathBuf>,
@@ -102,9 +102,9 @@ impl UncheckedFiles {
 
 impl Drop for UncheckedFiles {
     fn drop(&mut self) {
-        // Restore the old files, unless `commit` has accepted the new ones by deleting the undo
-        // journal. If restoring fails, keep the journal and the saved old files, so that the hook's
-        // next attempt can retry and report the error.
+        // Restore the old files. This does nothing after `commit`, which deletes the journal that
+        // lists them. If restoring fails, keep the journal and the saved old files, so that the
+        // hook's next attempt can retry and report the error.
         if restore_old_files(&self.plan).is_err() {
             return;
         }

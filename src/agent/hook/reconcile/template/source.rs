@@ -109,7 +109,7 @@ struct Blocks {
 }
 
 enum Block {
-    /// An `if` block. Holds the `elif` count of the enclosing blocks, which is restored at `endif`.
+    /// An `if` block. Holds the value of `Blocks::elifs` to restore at the block's `endif`.
     If(usize),
     /// The body of a loop, with the offsets of its `break`s.
     For(Vec<usize>),
@@ -118,9 +118,9 @@ enum Block {
 }
 
 impl Blocks {
-    /// Processes one Jinja statement, whose `keyword` is at byte offset `at`. Updates the stack of
-    /// open `if` and `for` blocks. For a loop with an `else` branch, adds a workaround for a
-    /// MiniJinja bug to `insertions`.
+    /// Updates the stack of open `if` and `for` blocks for one Jinja statement, whose `keyword` is
+    /// at byte offset `at`. For a loop with an `else` branch, also adds tags to `insertions` that
+    /// work around a MiniJinja bug.
     fn visit(&mut self, keyword: &str, at: usize, insertions: &mut Insertions) {
         match (keyword, self.open.last_mut()) {
             ("if", _) => self.open.push(Block::If(self.elifs)),
@@ -178,7 +178,8 @@ fn is_word(letter: char) -> bool {
     letter.is_alphanumeric() || letter == '_'
 }
 
-/// Returns the first token: a string, a number, a name, the end of a statement, or one character.
+/// Returns the first token of `text`: a string, a number, a name, `%}`, or any other single
+/// character.
 fn token(text: &str) -> &str {
     let Some(first) = text.chars().next() else {
         return text;

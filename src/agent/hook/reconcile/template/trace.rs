@@ -39,17 +39,19 @@ thread_local! {
 #[derive(Default)]
 struct Trace {
     template: String,
-    /// The values that the template has read from keys, indexed by each value's memory address.
+    /// The values that the template has read from keys. They are indexed by memory address, which
+    /// identifies a string as it passes through the template.
     reads: ByAddress<Read>,
     /// The strings computed from key values, by memory address. Holding each string keeps its address from being reused.
     derived: ByAddress<(Arc<str>, Origin)>,
     /// The number of bytes that may still be added to `derived` before its unreferenced strings are
     /// freed.
     bytes_until_sweep: usize,
-    /// The memory address of the most recently read value.
+    /// The memory address of the most recently read value, which identifies its entry in `reads`.
     latest: usize,
     clock: u64,
-    /// The input of the template operation that failed.
+    /// The input of the template operation that failed, kept so that the error can name the key
+    /// that the input came from.
     culprit: Option<Value>,
 }
 
@@ -164,8 +166,9 @@ fn shorten_key(node: &TreeNode) -> Arc<str> {
     excerpt(key).into()
 }
 
-/// Marks `value`, which [`read`] returned earlier, as the most recently read value, and returns it.
-/// Template errors can name the most recently read keys.
+/// Records another use of a key's `value` that [`read`] returned earlier, and returns the value.
+/// This matters for template errors, which name the most recently used keys if the cause is
+/// unknown.
 pub(crate) fn read_again(value: &Arc<str>) -> Arc<str> {
     TRACE.with_borrow_mut(|trace| {
         trace.clock += 1;
@@ -212,20 +215,22 @@ pub(crate) fn find_origin(value: &Value) -> Origin {
     })
 }
 
-/// Records where a string came from, for use in type checks and error messages. Values other than
-/// strings are returned unchanged.
+/// Records where the string `value` came from, for use in type checks and error messages. Values
+/// other than strings are returned unchanged.
 ///
-/// Origins are looked up by memory address, and the returned string may have a new address. The
-/// caller must therefore use it instead of the original.
+/// The caller must use the returned value instead of `value`. Origins are looked up by memory
+/// address, and the two addresses may differ.
 pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     let Some(text) = value.as_str().and_then(|_| value.to_str()) else {
         return value;
     };
     TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
 
-    // The origin was recorded under the memory address of `text`, so return a string with that
-    // address. `value` itself may have another address, because MiniJinja stores short strings
-    // inline. A string marked `safe` is never inline, so return it unchanged to keep the mark.
+    // Return `text`, because the origin was recorded under its memory address. `value` may have
+    // another address, because MiniJinja stores short strings inline.
+    //
+    // If `value` is marked `safe`, return `value` instead, to keep the mark. A safe string is never
+    // inline, so it has the same address as `text`.
     if value.is_safe() {
         value
     } else {
@@ -295,8 +300,8 @@ pub(crate) fn describe() -> Option<String> {
 /// 1. The first key whose value contains `text`, literally or JSON-encoded.
 /// 2. The first key whose value contains a control character and is a substring of `text`.
 fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
-    /// The maximum number of values that step 2 searches for in `text`. It bounds the work if
-    /// `text` is long.
+    /// The maximum number of key values that are tested for being a substring of `text`. It bounds
+    /// the work if `text` is long.
     const PARTS_MAX: usize = 100;
 
     if text.is_empty() {
@@ -340,9 +345,8 @@ pub(crate) fn show_key(tree: &Tree, key: &str) -> String {
 
         let shown = names.collect::<Vec<_>>().join("/");
         if shown == key {
-            // A template error normally lists the keys in `trace.reads` as possible causes. Nothing
-            // was redacted here, so the error already names the exact key. Clear the list, because
-            // it would add nothing.
+            // Nothing was redacted, so the error will name the exact key. Clear `trace.reads`, so
+            // that the error does not also list recently read keys as possible causes.
             trace.reads.clear();
         }
         shown
@@ -359,8 +363,8 @@ pub(crate) fn check_watched(tree: &Tree, key: &str) -> Result<String, Error> {
     })
 }
 
-/// Returns a generic replacement for a MiniJinja error message that quotes operand values, because
-/// those may be secret. Returns any other message unchanged.
+/// Replaces a MiniJinja error message with a generic text if the message quotes operand values,
+/// which may be secret. Returns any other message unchanged.
 pub(crate) fn remove_operands(message: &str) -> &str {
     let replacements = [
         (

@@ -39,9 +39,9 @@ impl EditedVerify {
             return None;
         }
 
-        // Detect an edit by comparing the digest of `verify` with the recorded digest. Assume no
-        // edit if none is recorded, as in a state file from a release older than 0.4.0. An upgrade
-        // alone must not run `verify`.
+        // Detect an edit by comparing the digest of `verify` with the recorded digest. Releases
+        // older than 0.4.0 recorded no digest. Treat a missing digest as unchanged, so that an
+        // upgrade alone does not run `verify`.
         let present = digest_verify(plan);
         let is_edited = record
             .verified

@@ -61,10 +61,11 @@ impl Guard {
         // polled member fails. A direct poll could hang.
         let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
 
-        // A hook may miss key changes if it lacks permission to watch its keys, or to read the keys
-        // below them (`gap`). Do not let such a hook go idle. It must keep reporting to the
-        // cluster, because each report makes a member check whether the hook's copy of the keys may
-        // be incomplete or stale.
+        // Keep sending periodic reports if the hook may miss key changes, because each report makes
+        // a member check whether the hook's copy of the keys may be incomplete or stale.
+        //
+        // A hook may miss changes if it lacks permission to watch its keys (`Gap::Stale`), or to
+        // read the keys below them (`Gap::Below`).
         let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
         let reads_all = matches!(gap, None | Some(Gap::Key));
 
@@ -76,7 +77,7 @@ impl Guard {
     /// Long-polls until the hook's status in the rollout queue changes.
     ///
     /// If the member ends the poll without a change, returns `Wakeup::Due`, so that the hook
-    /// resends its report. Members older than 0.4.0 end the poll after 30 s.
+    /// reports again that it is up to date. Members older than 0.4.0 end the poll after 30 s.
     async fn watch_while_idle(&self) -> Wakeup {
         let Some((registration, known)) =
             self.registration.as_ref().zip(self.machine.queue_status())

@@ -36,17 +36,17 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::rollout::{Action, Machine, Outcome, Progress, Status, Target};
 use crate::fleet::rollout::{RolloutStep, View};
 
-/// The interval at which a hook rechecks `is_stale` before it requests a turn. After a cluster
-/// outage, the hook must first render its files again, because the cluster may have been restored
-/// from a backup.
+/// The polling interval while a hook postpones its request for a turn because of a cluster outage
+/// (`is_stale`). The hook waits until it has rendered its files again, because a restore from
+/// backup may have changed the keys.
 const STALE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between two attempts to save the last good files.
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
 
-/// The interval at which a hook checks whether it must abandon a change that a restart has
-/// interrupted (`is_stranded`). It must if its definition is stored in a key, and has since become
-/// unusable.
+/// The polling interval for `is_stranded`, which checks whether a change that a restart has
+/// interrupted must be abandoned. That happens if the key that defines the hook no longer holds a
+/// usable definition.
 const STRANDED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that installs a hook's rendered files, runs its commands, and rolls back after a failure.
@@ -64,9 +64,9 @@ pub(crate) struct Guard {
     cause: CauseContext,
     edited_verify: Option<EditedVerify>,
     targets: watch::Receiver<Option<Prepared>>,
-    /// The channel that tells the hook's render loop to reread the hook file and keys when the
-    /// cluster requests it. The value is the ID of the latest request, so that a repeated request
-    /// is ignored.
+    /// The channel that forwards the cluster's requests to reread the hook file and keys to the
+    /// hook's render loop. It holds the ID of the latest request, and notifies the loop only when
+    /// that ID changes.
     probe: watch::Sender<u64>,
     /// Whether an output file was missing when the hook started, and the hook's command has not run
     /// since.
@@ -77,9 +77,8 @@ pub(crate) struct Guard {
     /// paused because the cluster was replaced by one that lacks the hook's keys.
     prepared: Option<Prepared>,
     is_held: bool,
-    /// The output files' metadata, taken after the hook's command last succeeded. While the
-    /// metadata is unchanged, the files count as unedited. This keeps the hook from reverting edits
-    /// that its own command made.
+    /// The metadata of the output files after the hook's command last succeeded. Files that still
+    /// match it count as unedited, so the hook does not revert edits that its own command made.
     passed: Option<Passed>,
     /// Whether the files on disk may have changed since they were last compared with the files kept
     /// for a rollback.
@@ -242,9 +241,8 @@ impl Guard {
         }
     }
 
-    /// Returns whether this hook is defined in a key, was restarted in the middle of a change, and
-    /// has not rendered its files yet. If so, `is_stranded` tells whether finishing the change has
-    /// become impossible.
+    /// Returns whether a restart has interrupted a change, and the hook has not rendered its files
+    /// since. Applies only to hooks that are defined in a key.
     fn has_interrupted_version(&self) -> bool {
         self.attempt.plan.hook.source.is_some()
             && self.prepared.is_none()
@@ -282,13 +280,13 @@ impl Guard {
             && is_saved()
     }
 
-    /// Takes in the newly rendered files, `latest`. They normally become the files to apply next
-    /// (`self.prepared`), with two exceptions:
+    /// Stores the newly rendered files, `latest`, as the files to apply next (`self.prepared`).
+    /// There are two exceptions:
     ///
-    /// - If they have the same key values and contents as the files that a halted rollout has
-    ///   postponed (`turn.deferred`), they replace those files and stay postponed.
-    /// - If the cluster was replaced by one that lacks the hook's keys (`latest.hold`), they are
-    ///   discarded, and the hook pauses.
+    /// - A halted rollout has already postponed files with the same key values and contents.
+    ///   `latest` then replaces `turn.deferred`, and is postponed too.
+    /// - The cluster was replaced by one that lacks the hook's keys (`latest.hold`). `latest` is
+    ///   then discarded, and the hook pauses.
     fn accept(&mut self, latest: Prepared) {
         if self.turn.sources.is_outdated != latest.sources.is_outdated {
             self.machine.repeat(Instant::now());
@@ -307,8 +305,8 @@ impl Guard {
     /// Returns whether the latest files were rendered before a cluster outage, and so must not be
     /// applied.
     ///
-    /// The cluster may have been restored from a backup during the outage. The files could then
-    /// contain bad values, while the restore has erased the rollout halt that blocked those values.
+    /// The files may contain bad values that a rollout halt was blocking. If the cluster was
+    /// restored from a backup during the outage, that halt may be gone.
     fn is_stale(&self, feed: &FeedState) -> bool {
         let latest = self.turn.deferred.as_ref().or(self.prepared.as_ref());
         feed.outage.is_some() || latest.is_some_and(|prepared| prepared.index < feed.start)

@@ -17,9 +17,9 @@ impl Guard {
             None => record.has_never_passed(),
         };
 
-        // Editing a hook's commands does not run them: they first run at the next key change. Keep
-        // reporting the hook as edited until they have succeeded, because a failure at that change
-        // may be caused by the edit rather than by the keys.
+        // After a hook's commands are edited, they first run at the next key change. A failure then
+        // may be caused by the edit rather than by the keys. So keep reporting the hook as edited
+        // until the new commands have succeeded.
         let has_untried_commands = record
             .commands
             .as_ref()

@@ -1,6 +1,5 @@
-//! Restores the last good files if an output file is missing or was edited by another program,
-//! while the hook is blocked from applying its current keys. Restoring the files needs no rollout
-//! turn.
+//! Repairs missing or externally edited output files while the hook is blocked from applying its
+//! current keys. The repair restores the last good files, and needs no rollout turn.
 
 use super::Guard;
 use crate::agent::hook::reconcile::deploy::apply::ApplyError;
@@ -40,9 +39,9 @@ impl Guard {
 
     /// Restores output files that have disappeared, for example from `/run` after a reboot.
     ///
-    /// The hook's command must then run again. That normally needs a rollout turn, because the
-    /// command may disrupt the service. If the service is already down and the host is not drained,
-    /// runs the command at once.
+    /// The hook's command must then run again. This function runs it only if the service is already
+    /// down and the host is not drained. In any other case, the command waits for a rollout turn,
+    /// because it may disrupt the service.
     async fn recover_lost_files(&mut self) -> Result<(), ApplyError> {
         let is_restored = match self.prepared.clone() {
             Some(prepared) if !self.attempt.plan.rolls_back => {
@@ -95,17 +94,18 @@ impl Guard {
         if self.registration.is_none() {
             self.machine.repair_rollback();
         } else if let Err(error) = self.attempt.restore().await {
-            // In a rollout, call only `restore`, which rewrites the files without running the
-            // hook's command. The command would need a turn, and a halted rollout grants none.
+            // The hook is in a rollout, so `restore` above only rewrites the files, without running
+            // the hook's command. Running the command would need a turn, and a halted rollout
+            // grants none.
             self.print(&format!("warning: {error}"));
         }
     }
 
-    /// Rolls back to the last good files if an output file is missing, such as a file in `/run`
-    /// after a reboot. Does not wait for a rollout turn.
+    /// Restores missing output files by rolling back to the last good files, without waiting for a
+    /// rollout turn. For example, files in `/run` are missing after a reboot.
     ///
-    /// Used only while the hook is paused because the cluster was replaced by one that lacks the
-    /// hook's keys.
+    /// Used only while the hook cannot apply the current keys, because its cluster was replaced by
+    /// one that lacks the hook's keys.
     async fn replace_lost_files(&mut self) {
         if !std::mem::take(&mut self.is_unchecked)
             || !self.attempt.plan.rolls_back

@@ -9,8 +9,9 @@ use crate::fleet::rollout::{ListedBlocker, Obstacle};
 impl Guard {
     /// Publishes the hook's status, and logs it if it has changed.
     ///
-    /// Set `is_asking` if the hook's next action is to send a request or to wait. A hook with a
-    /// pending change in a rollout is then shown as "asking the cluster".
+    /// `is_asking` is true if the state machine's next action is `Send` or `Wait`. If the hook
+    /// takes part in a rollout and has a change pending, its status then reads "asking the
+    /// cluster".
     pub(super) fn show(&mut self, is_asking: bool) {
         let now = match (self.machine.status(), self.find_verify_failure()) {
             (Status::UpToDate, Some(reason)) => Status::Failed(reason.clone()),

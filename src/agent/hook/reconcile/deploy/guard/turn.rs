@@ -36,8 +36,8 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(35);
 /// returned no update.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// The default `healthy-for` period. A host skips this wait if any host has already stayed healthy
-/// with identical files.
+/// The `healthy-for` period of a hook that does not set one. A host skips this default period if
+/// any host has already stayed healthy with identical files.
 const DEFAULT_HOLD: Duration = Duration::from_secs(10);
 
 /// The time after which a service that was found down is probed again.
@@ -77,9 +77,9 @@ pub(super) struct TurnContext {
     /// is halted. Set only on a newly joined host, which applies the last good version of the keys
     /// in the meantime.
     pub(super) deferred: Option<Prepared>,
-    /// Whether this host has failed to fall back to the last good version of the keys, which a new
-    /// host applies while a rollout is halted. The fallback fails if that version is unreadable, or
-    /// contains a different definition of this hook. Used to explain why the host is waiting.
+    /// Whether this new host was unable to use the last good version of the keys in place of the
+    /// halted version. Either the good version could not be read, or it contains a different
+    /// definition of this hook. `explain_wait` mentions this in its message.
     pub(super) lacks_last_good: bool,
 }
 
@@ -121,8 +121,8 @@ impl Guard {
         }
     }
 
-    /// Returns the parameters for running a rollback. A rollback does not wait for the
-    /// `healthy-for` period.
+    /// Returns the parameters for a rollback, which skips the `healthy-for` period. `open_trial`
+    /// adapts these parameters for applying a change.
     pub(super) fn to_terms(&self) -> TrialTerms {
         let has_shared_queue = self.machine.queue_status().is_some();
         let present = if has_shared_queue || self.registration.is_none() {
@@ -151,8 +151,8 @@ impl Guard {
         }
     }
 
-    /// Prepares to apply a change, and returns the parameters for the attempt, such as the default
-    /// `healthy-for` period. Also records which services must be announced again afterwards.
+    /// Prepares to apply a change, and returns the parameters for the attempt, such as how long
+    /// `verify` must keep passing. Also records which services must be announced again afterwards.
     pub(super) async fn open_trial(&mut self) -> Result<TrialTerms, ApplyError> {
         self.probe_edited_verify().await;
         let terms = self.to_terms();
@@ -174,8 +174,8 @@ impl Guard {
             }
         }
 
-        // If some service on this host is already down, test whether it is this hook's service. The
-        // leader needs to know, so that it does not blame the change for an existing fault. Skip
+        // If some service on this host is already down, test whether this hook's own service is
+        // failing. The result keeps the leader from blaming the change for an existing fault. Skip
         // the test on a retry, because the first attempt may have broken the service.
         if !self.attempt.record.is_command_pending {
             self.turn.was_failing = if terms.granted.is_degraded {
@@ -198,7 +198,8 @@ impl Guard {
         })
     }
 
-    /// Records the currently announced services that the hook affects. They must be announced again after the change.
+    /// Records which of the services that the hook affects are announced now. After the change, the
+    /// hook waits until these services are announced again.
     async fn note_services(&mut self, must_withdraw: bool) -> Result<(), ApplyError> {
         let plan = &self.attempt.plan;
         let report = match read_complete_report(&self.attempt.client).await {
@@ -225,8 +226,8 @@ impl Guard {
         }
 
         // Also put the warnings in the hook's status, so that `etcdctl doctor` shows them. An
-        // unknown name in `services` may be a typo, which would leave the real service unprotected
-        // during a rollout.
+        // unknown name in `services` may be a typo. A rollout would then neither withdraw the real
+        // service nor wait for its return.
         if !announcers.is_empty() {
             self.update(|status| status.unknown_services = warnings);
         }
@@ -252,9 +253,10 @@ impl Guard {
             .any(|service| service.is_affected(names, &report.items.services))
     }
 
-    /// Returns whether `probe_liveness` is due, which checks whether the service is already
-    /// running. Only a hook that has never succeeded needs that check: its first run must wait for
-    /// a turn if it could disrupt a running service.
+    /// Returns whether it is time to call `probe_liveness`, which checks whether the service is
+    /// already running. Only a hook that has never succeeded needs that check. Its first run
+    /// normally skips the rollout queue, but must wait for a turn if it could disrupt a running
+    /// service.
     pub(super) fn needs_liveness_probe(&self) -> bool {
         self.attempt.record.has_never_passed()
             && !self.attempt.record.is_command_pending
@@ -295,8 +297,8 @@ impl Guard {
     /// Waits until this host's status in the rollout queue changes, and returns the new status.
     /// Returns `None` if the watch fails.
     ///
-    /// Needs an earlier status from the cluster to compare with. Without one, as is always the case
-    /// below cluster version 5, it waits forever. The caller therefore needs its own timer.
+    /// The caller needs its own timer, because this function never returns if the cluster has not
+    /// yet sent a status to compare with. Below cluster version 5, the cluster never sends one.
     pub(super) async fn watch_turn(&self) -> Option<QueueStatus> {
         let Some((registration, known)) =
             self.registration.as_ref().zip(self.machine.queue_status())
@@ -436,9 +438,9 @@ impl Guard {
         self.turn.lacks_last_good = false;
         if let Some(present) = self.turn.deferred.take() {
             self.prepared = Some(present);
-            // The halt also blocks the last good key values, to which an earlier call fell back.
-            // Return to the current values (`present`), and pause to avoid switching between the
-            // two in a busy loop.
+            // An earlier call has already fallen back to the last good values, but the halt blocks
+            // those too. Return to the current values (`present`), and pause to avoid switching
+            // between the two in a busy loop.
             tokio::time::sleep(WATCH_PAUSE).await;
             return self.observe().await;
         }

@@ -27,14 +27,16 @@ pub(crate) use pages::{PageIndex, Pages};
 pub(crate) struct Tree {
     /// The normalized path of the hook's first watched key.
     pub(crate) root: String,
-    /// One subtree per watched key, if the hook watches several keys. A tree with subtrees is never modified.
+    /// The trees that `join` has merged into this tree, one per watched key. Empty if the hook
+    /// watches a single key. A merged tree is never modified.
     parts: Vec<Tree>,
     api: Api,
     /// Whether the stored key names lack a leading slash, as v3 allows.
     is_relative: bool,
     /// The v2 index or v3 revision of this snapshot.
     pub(crate) index: u64,
-    /// The highest `modified_index` in the v2 listing from which the tree was built.
+    /// The highest `modified_index` in the v2 listing from which the tree was built. Used to detect
+    /// a write between two reads of the same keys.
     pub(crate) modified: u64,
     /// The id of the cluster from which the keys were listed.
     pub(crate) cluster: Option<String>,
@@ -71,8 +73,8 @@ pub(crate) struct TreeNode {
     /// The raw value of a v3 key. Set only if the value is not valid UTF-8.
     pub(crate) binary: Option<Bytes>,
     pub(crate) is_dir: bool,
-    /// Whether the node has a TTL or a lease. Also true if the hook is no longer permitted to read
-    /// the key, and the node only preserves the last known value.
+    /// Whether the node may be temporary. That is so if it has a TTL or a lease. It is also assumed
+    /// if the hook has lost permission to read the key, and only keeps the last known value.
     is_transient: bool,
     is_relative: bool,
     /// The Base64 encoding of the value, cached when a template first needs it.
@@ -217,7 +219,6 @@ impl Tree {
         self.nodes.insert(place, Arc::new(node));
     }
 
-    /// Builds a tree from the v3 keys in a hook's range.
     pub(crate) fn from_range(subject: &Subject, range: Range, warnings: &mut Warnings) -> Self {
         let mut tree = Self::empty(&subject.key, Api::V3, range.index);
         tree.range_keys = range.count;
@@ -234,8 +235,9 @@ impl Tree {
         self.is_oxetcd = client.is_at_oxetcd();
     }
 
-    /// Returns the keys that have values. If no key has a value, returns the directories instead,
-    /// except for `self.root`.
+    /// Returns the key names by which a hook can tell whether a replacement cluster has its data.
+    /// These are the keys that have values or, if there are none, the directories other than
+    /// `self.root`.
     pub(crate) fn list_keys(&self) -> Vec<&str> {
         let has_values = self.nodes.values().any(|node| node.has_value());
         let nodes = self.nodes.values();
@@ -243,7 +245,8 @@ impl Tree {
         keys.map(|node| &*node.key).collect()
     }
 
-    /// Returns whether a normalized key has a value that does not expire. In v2, the TTL of a parent directory counts too.
+    /// Returns whether the normalized `key` has a value that never expires. A v2 key also expires
+    /// if one of its ancestor directories has a TTL.
     pub(crate) fn is_permanent(&self, key: &str) -> bool {
         let mut directories = key
             .match_indices('/')
@@ -293,8 +296,8 @@ impl Tree {
                 .all(|node| *node.key == self.root && !node.has_value())
     }
 
-    /// Returns whether the watched key does not exist, not even as an empty directory. An empty `/`
-    /// counts as missing too.
+    /// Returns whether the watched key is missing. An empty directory counts as present, unless it
+    /// is the root, `/`.
     pub(crate) fn is_missing(&self) -> bool {
         self.is_empty() && (self.nodes.is_empty() || self.root == "/")
     }
@@ -485,8 +488,8 @@ impl Tree {
             return gaps.max_by_key(|gap| *gap == Gap::Stale);
         }
 
-        // Report the keys as possibly stale if the hook may read only part of the watched
-        // directory. Its watch would get no event if the whole directory were removed.
+        // Report the keys as possibly stale if the hook has read permission for only part of the
+        // watched directory. Such a hook gets no watch event if the whole directory is removed.
         let is_unfollowed = self.coverage == Coverage::Part
             && self.find(&self.root).is_some_and(|root| root.is_dir);
         if self.has_kept_keys || is_unfollowed {

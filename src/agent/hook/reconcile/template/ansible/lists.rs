@@ -125,7 +125,7 @@ pub(super) fn flatten_items(
     Ok(items)
 }
 
-/// Returns one list of items for the filter's input, and one for each positional argument.
+/// Converts the filter's input and each positional argument to a list of items.
 fn list_operands(call: &Call) -> Result<Vec<Vec<Value>>, Error> {
     std::iter::once(call.input)
         .chain(call.positional())

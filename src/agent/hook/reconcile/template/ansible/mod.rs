@@ -135,8 +135,11 @@ fn add_tests(engine: &mut Environment<'static>, prefix: &str, table: Table) {
     }
 }
 
-/// Calls `function`, after applying Ansible's rules for undefined operands. The first operand is
-/// the function's input, and the rest are its arguments.
+/// Calls the filter or test `function`. The first of `operands` is its input, and the rest are its
+/// arguments.
+///
+/// As in Ansible, only a few functions, such as `default`, accept an undefined operand. For the
+/// others, the result is undefined in strict mode, and an error in other modes.
 fn invoke(
     state: &mut State,
     name: &str,
@@ -153,10 +156,10 @@ fn invoke(
             Ok(()) if operand.is_undefined() => *operand = Value::from(""),
             Ok(()) => {}
             Err(_) if accepts_undefined => {}
-            // The operand is undefined. In strict mode, pass it on instead of failing, so that
-            // `port | int | default(80)` works. This is safe, because a strict `if` fails on an
-            // undefined value. In other modes, fail here, because an `if` would silently treat the
-            // value as false.
+            // In strict mode, return the undefined operand as the filter's result, so that `port |
+            // int | default(80)` works. This hides no mistake, because a strict `if` fails on an
+            // undefined value. In other modes, `if` would silently treat the value as false, so the
+            // filter itself must fail.
             Err(_) if state.undefined_behavior() == UndefinedBehavior::Strict => {
                 return Ok(operand.clone());
             }

@@ -71,7 +71,8 @@ impl Iterator for Cursor {
 
 impl Object for Mapping {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
-        // Reject collections as keys before locking, because using this mapping as its own key would deadlock.
+        // Reject an unhashable key, such as a mapping, before taking the lock. In `m[m]`, the
+        // lookup would lock this mapping a second time, and deadlock.
         if !is_hashable(key) {
             return None;
         }

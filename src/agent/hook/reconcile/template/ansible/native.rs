@@ -63,9 +63,9 @@ fn to_bool(value: &Value) -> Result<bool, Error> {
 
 /// Quotes a value as one shell word.
 ///
-/// Quoting does not bypass the check that keeps a key's value from injecting line breaks, because a
-/// line break ends a line of a crontab or systemd unit even inside quotes. A template still needs
-/// `| safe` to print such a value.
+/// A key's value that contains a line break still needs `| safe` to be printed. Quoting does not
+/// make it harmless: in a crontab or a systemd unit, a line break starts a new line even inside
+/// quotes.
 fn quote(state: &mut State, value: &Value) -> Result<Value, Error> {
     let text = as_text(state, value)?.to_string();
     let quoted = quote_for_shell(&text);

@@ -28,9 +28,11 @@ const MAPPING_METHODS: [&str; 9] = [
     "values",
 ];
 
-/// The Python methods of strings and lists that a template must not access without calling them.
-/// Ansible templates do that to detect a type, as in `value.split is defined`. Here that test would
-/// silently be false, so `get_field` fails instead.
+/// The Python methods of strings and lists for which `get_field` fails if a template names them
+/// without a call.
+///
+/// Ansible templates use tests such as `value.split is defined` to detect a type. In MiniJinja that
+/// test would silently be false.
 const TEXT_METHODS: [&str; 9] = [
     "count",
     "format",
@@ -46,9 +48,10 @@ const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
 
 /// Registers the internal filters that [`translate`] inserts into templates.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    // Make the `OPERAND` filter a no-op, because with Ansible's syntax `__text` converts the
-    // operands of `~` to strings. `OPERAND` can convert too early: a filter binds tighter than `*`,
-    // so in `a * b ~ c` a boolean `b` would become a string before the multiplication.
+    // Disable the `OPERAND` filter, which normally converts the operands of `~` to strings. It can
+    // convert too early, because a filter binds tighter than `*`: in `a * b ~ c`, a boolean `b`
+    // would become a string before the multiplication. With Ansible's syntax, `__text` does the
+    // conversion instead.
     engine.add_filter(OPERAND, |value: Value| value);
     engine.add_filter("__text", to_operand);
     engine.add_filter("__received", receive_argument);

@@ -10,20 +10,19 @@ use super::mutable::has_written_order;
 use super::python::{self, is_list, is_mapping, is_omitted};
 use crate::agent::hook::reconcile::template::text::{check_defined, check_depth};
 
-/// A summary of what a template, macro or block has printed so far. It decides the type of the
-/// result: output that consists of a single non-string value keeps its type, instead of becoming a
-/// string.
+/// A summary of what a template, macro or block has printed so far, used to determine the type of
+/// its result. As in Ansible, output that consists of one non-string value, such as a list, keeps
+/// its type instead of becoming a string.
 #[derive(Default)]
 enum Printed {
     #[default]
     Nothing,
-    /// A single non-string value.
+    /// Exactly one value was printed, and it is not a string.
     Typed(Value),
     Text,
 }
 
-/// A summary of what has been printed so far, for the rendered file and for each active macro or
-/// block.
+/// A summary of what the template and each active macro or block have printed so far.
 #[derive(Default)]
 struct Outputs {
     file: Printed,

@@ -178,7 +178,8 @@ pub(super) fn compare(left: &Value, right: &Value) -> Result<Ordering, Error> {
     ))
 }
 
-/// Sorts pairs stably by their first element. Fails if Python could not sort them the same way.
+/// Sorts pairs stably by their first element. Fails if Python cannot compare those elements, or
+/// would order them differently.
 pub(super) fn sort_pairs(pairs: &mut [(Value, Value)], is_reversed: bool) -> Result<(), Error> {
     // Sort by MiniJinja's ordering, because sorting needs a total order and Python's comparison can
     // fail. Then check that Python's comparison agrees with the result.

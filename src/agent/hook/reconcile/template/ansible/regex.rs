@@ -190,8 +190,8 @@ impl<'a> Matches<'a> {
 }
 
 /// Translates a Python regular expression to Rust's syntax, and prepends `(?i)` and `(?m)` if
-/// requested. If the call's input ends with a newline, makes `$` also match before that newline, as
-/// in Python.
+/// requested. If the text to search (`call.input`) ends with a newline, makes `$` also match before
+/// that newline, as in Python.
 fn prepare(
     call: &mut Call,
     pattern: &Value,
@@ -370,7 +370,8 @@ fn parse_replacement(mut rest: &str, regex: &Regex) -> Result<Vec<Piece>, Error>
     Ok(pieces)
 }
 
-/// Parses the escape after a backslash in a replacement string. Returns the piece and the number of bytes consumed.
+/// Parses the escape after a backslash in a regex replacement string. Returns the character or
+/// capture group that it stands for, and the number of bytes consumed.
 fn parse_escape(text: &str, regex: &Regex) -> Option<(Piece, usize)> {
     let group = |name: &str| {
         let index = name

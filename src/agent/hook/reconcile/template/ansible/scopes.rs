@@ -78,7 +78,8 @@ impl Scopes {
     }
 }
 
-/// Returns whether a binding refers to an earlier name in the same list, as in `a=1, b=a`.
+/// Returns whether an assignment in `bindings` uses a variable that an earlier one defines, as in
+/// `a=1, b=a`.
 fn uses_earlier_name(bindings: &[&str]) -> bool {
     let mut names = Vec::new();
     for binding in bindings.split(|word| *word == ",") {

@@ -103,9 +103,9 @@ fn comment(call: &mut Call) -> Result<Value, Error> {
         lines.push(end.text_or(style_end)?);
     }
 
-    // Mark the generated comment as safe, which a template needs in order to print its line breaks.
-    // Skip the mark if the filter's input or an argument contains an untrusted line break, which
-    // could end the comment early and inject a line.
+    // A template may print a multi-line string only if the string is marked as safe, so mark the
+    // generated comment. Skip the mark if the filter's input or an argument contains an untrusted
+    // line break, because that could end the comment early and inject a line.
     let text = lines.join(newline);
     let mut operands = arguments
         .iter()

@@ -121,8 +121,9 @@ impl<'c, 's> Code<'c, 's> {
         }
     }
 
-    /// Returns whether the expression that ends at `pc` only tests that a value is present. An
-    /// example is the first `x` in `x and x | bool`, or in `x and x != 'false'`.
+    /// Returns whether the expression that ends at `pc` is a guard against a missing or empty
+    /// value, followed by the real test of that value. An example is the first `x` in `x and x |
+    /// bool`, or in `x and x != 'false'`.
     fn is_presence_test(self, pc: u32) -> bool {
         use Instruction as I;
 
@@ -144,8 +145,9 @@ impl<'c, 's> Code<'c, 's> {
         }
     }
 
-    /// Checks whether the expression `x` that ends at `pc` is followed by `and x`, as in `x and x |
-    /// bool`. If so, returns the position of the instruction after the second `x`.
+    /// Matches the pattern `x and x` in the bytecode, where `pc` is the last instruction of the
+    /// first `x`. Returns the position of the instruction after the second `x`. In `x and x |
+    /// bool`, that is the call of `bool`.
     fn skip_repetition(self, pc: u32) -> Option<u32> {
         let Instruction::JumpIfFalseOrPop(_) = self.0.get(pc + 1)? else {
             return None;

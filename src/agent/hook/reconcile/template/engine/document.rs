@@ -1,5 +1,5 @@
-//! Builds template values from parsed JSON or YAML, optionally sorting mappings by key. Each string
-//! remembers which key the document came from, for error messages.
+//! Builds template values from parsed JSON or YAML, optionally with sorted mappings. For error
+//! messages, each string is tagged with the store key that held the document.
 
 use std::fmt;
 

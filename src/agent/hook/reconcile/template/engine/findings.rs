@@ -97,13 +97,15 @@ pub(super) fn explained(message: String) -> Error {
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,
-    /// The origin of the first reordered mapping that the template iterated over. A mapping is
-    /// reordered if the engine has changed its order by sorting it by key. If this is set, the
-    /// engine checks whether the sorting has changed the output.
+    /// The origin of the first mapping that the template iterated over after sorting had changed
+    /// its order. The engine may sort mappings by key for compatibility with release 0.3.0, and
+    /// warns if that changes the output.
     pub(super) reordered: Option<MappingSource>,
-    /// The mappings that the template iterated over after sorting had changed their order. Each is
-    /// stored as a hash of its field names. The engine caches whether sorting changes the output,
-    /// and these hashes are part of the cache key (see `order::fingerprint`).
+    /// One hash of field names for each mapping that the engine reordered by sorting and that the
+    /// template then iterated over.
+    ///
+    /// The engine caches whether sorting changes the template's output. These hashes are part of
+    /// the cache key (see `order::fingerprint`).
     pub(super) reordered_names: BTreeSet<u64>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,

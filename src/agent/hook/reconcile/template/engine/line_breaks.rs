@@ -19,11 +19,12 @@ use super::rules::{is_list, list_items};
 /// lines into the output. A more deeply nested value counts as unsafe.
 const DEPTH_MAX: usize = 150;
 
-/// The filters and methods whose result is safe from line injection if their operands are. They
-/// only copy line breaks from their operands, or add them as formatting. `b64decode`, for example,
-/// is not listed, because it can decode a single-line value into arbitrary lines.
+/// The filters and methods whose result cannot inject lines into a rendered file, provided that
+/// their operands cannot. They only copy line breaks from their operands, or add them as
+/// formatting. `b64decode`, for example, is not listed, because it can turn a single-line value
+/// into arbitrary lines.
 ///
-/// The empty name stands for all operators.
+/// The entry `""` stands for all operators.
 #[rustfmt::skip]
 const COPYING: &[&str] = &[
     "", "capitalize", "center", "comment", "indent", "join", "lower", "lstrip", "quote", "replace", "rstrip", "split",
@@ -62,8 +63,8 @@ pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
         Some(letters.filter_map(find_control).count())
     };
     let only_copies = match name {
-        // `regex_replace` merely copies text if the only escapes in its replacement are group
-        // references, such as `\1`. An escape such as `\n` would create a new line break.
+        // Accept `regex_replace` only if all escapes in its replacement are group references, such
+        // as `\1`. An escape such as `\n` would create a new line break.
         "regex_replace" => operands
             .get(2)
             .and_then(Value::as_str)
@@ -89,8 +90,9 @@ fn has_only_groups(replacement: &str) -> bool {
 /// Strips the `| safe` marks from the operands of `replace`, so that a template can use that filter
 /// to remove line breaks from a value.
 ///
-/// If any operand is marked, MiniJinja first escapes the filter's input. oxetcd's escaping step
-/// rejects multi-line values to prevent line injection, so `replace` would never get to run.
+/// If any operand kept its mark, MiniJinja would escape the input before replacing anything. That
+/// would fail for a multi-line input, because oxetcd's escaping rejects line breaks to prevent line
+/// injection.
 pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     let remove = |operand: &Value| {
         operand

@@ -85,8 +85,9 @@ pub(crate) struct Input<'a> {
     pub(crate) environment: &'a Variables,
     pub(crate) vars: &'a Vars,
     pub(crate) host: &'a HostFacts,
-    /// A cache from the hook's previous rendering. It records whether sorting mappings by key
-    /// changed a template's output.
+    /// The cached answers to whether sorting mappings by key changes a template's output, which
+    /// causes a warning. They come from the hook's previous rendering, and save rendering a second
+    /// time without sorting.
     pub(crate) order_verdicts: &'a OrderVerdicts,
     /// The maximum number of MiniJinja instructions to execute. Callers set it if they cannot
     /// enforce a time limit.

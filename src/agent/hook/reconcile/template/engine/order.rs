@@ -9,17 +9,18 @@ use minijinja::value::{Enumerator, Object, Value, ValueKind};
 
 use super::findings::{self, MappingSource};
 
-/// A cache that records whether a template's output depends on the order of mapping entries, keyed
-/// by [`fingerprint`].
+/// A cache that records whether a template's output depends on the order of mapping entries. Its
+/// keys come from [`fingerprint`].
 ///
-/// A hook that sorts mappings warns if the sorting changes its output. To find out, it renders the
-/// template again without sorting. The cache saves this second rendering, which is slow for a large
-/// template.
+/// A hook that sorts mappings warns if the sorting changes its output. To detect that, it renders
+/// the template again without sorting. The cache avoids repeating this second rendering, which is
+/// slow for a large template.
 pub(crate) type OrderVerdicts = BTreeMap<u64, bool>;
 
-/// A template's mapping, sorted by key as in release 0.3.0. If sorting has changed the order,
-/// iterating over the mapping sets `Findings::reordered`. The engine then renders again without
-/// sorting, and warns if the output differs.
+/// A template's mapping, sorted by key so that it renders as in release 0.3.0.
+///
+/// If sorting has changed the order, iterating over the mapping sets `Findings::reordered`. The
+/// engine then renders the template again without sorting, and warns if the output differs.
 #[derive(Debug)]
 struct Sorted {
     pairs: Vec<(Value, Value)>,
@@ -92,11 +93,10 @@ pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)
     pairs.into_iter().flatten()
 }
 
-/// Runs `step` without recording which mappings it iterates over. Use this if `step` gives the same
-/// result for any order of a mapping's entries.
+/// Runs `step`, whose result must not depend on the order of any mapping's entries.
 ///
-/// The engine may sort mappings by key. It normally records iteration over them, so that the hook
-/// can warn if sorting has changed the template's output.
+/// Iterating over a mapping that the engine has sorted is normally recorded, so that the hook can
+/// warn if the sorting has changed the output. Iteration within `step` is not recorded.
 pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     let before = findings::update(|findings| findings.reordered.take());
     let result = step();
@@ -117,7 +117,6 @@ pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u6
     hasher.finish()
 }
 
-/// Returns the warning that sorting a mapping has changed the rendered file.
 pub(super) fn describe(source: &MappingSource) -> String {
     const MESSAGE: &str = "a mapping is sorted by name, which changes its order in the file; \
         set `strict: true` to keep the written order, or sort it with `| dictsort`";

@@ -16,10 +16,10 @@ use super::findings::{self, MappingSource, Mistake};
 use super::rules::{Rules, is_list, is_number, list_items, require_number};
 use super::{Options, line_breaks, order};
 
-/// The name under which type checks are inserted into a template. It is registered twice:
+/// The name of the internal Jinja test and filter that are inserted into templates to check types:
 ///
-/// - As a Jinja test, it runs a [`Check`], which only inspects a value.
-/// - As a filter, it runs an [`Action`], which also produces a value.
+/// - The test runs a [`Check`], which only inspects a value.
+/// - The filter runs an [`Action`], which also produces a value.
 pub(super) const PROBE: &str = "__probe";
 
 /// The settings that control type checks, mapping order and line breaks during one rendering.
@@ -29,9 +29,11 @@ pub(super) struct Mode {
     /// Whether mappings are sorted by key, as release 0.3.0 did. This covers both literals in the
     /// template and parsed documents.
     pub(super) sorts_mappings: bool,
-    /// Whether to mark a string as safe if its line breaks cannot have come from a key. Printing an
-    /// unmarked string with a line break is an error, so that a key's value cannot inject lines
-    /// into the file. Set for Ansible templates that read keys or environment variables.
+    /// Whether to automatically mark a multi-line string as safe if its line breaks cannot have
+    /// come from a key. Set for Ansible templates that read keys or environment variables.
+    ///
+    /// These templates may print a multi-line string only if it has this mark. That keeps a key's
+    /// value from injecting lines into the file.
     pub(super) marks_line_breaks: bool,
 }
 
@@ -43,9 +45,9 @@ impl Mode {
 
     /// Prepares a literal from the template's source for rendering:
     ///
-    /// - With `marks_line_breaks`, marks the literal as safe. This exempts it from the check that
-    ///   keeps keys from injecting lines into the output.
-    /// - Otherwise, with `sorts_mappings`, sorts a literal mapping by key.
+    /// - If `marks_line_breaks` is set, marks the literal as safe, so that it may be printed even
+    ///   if it contains line breaks.
+    /// - If only `sorts_mappings` is set, sorts a literal mapping by key.
     pub(super) fn prepare_literal(self, value: &Value, line: usize) -> Value {
         if self.marks_line_breaks {
             line_breaks::allow(value)
@@ -111,8 +113,8 @@ pub(super) struct Condition {
     pub(super) required: Option<String>,
 }
 
-/// A template operation, such as a filter call, that is intercepted for checks at run time. Each
-/// action produces a value for the template, whereas a `Check` only inspects values.
+/// A template operation, such as a filter call, that is intercepted so that it can be checked at
+/// run time. An `Action` returns a value to the template, whereas a `Check` only inspects values.
 #[derive(Debug)]
 pub(super) enum Action {
     Filter(String),
@@ -310,8 +312,8 @@ impl Probe<Action> {
     /// `name`:
     ///
     /// - The key that the value came from, for type checks and error messages.
-    /// - The "safe" mark, if [`line_breaks::inherit`] permits it. Printing a line break without
-    ///   this mark is an error, so that a key cannot inject lines into the file.
+    /// - The "safe" mark, by the rules of [`line_breaks::inherit`]. A string needs this mark to
+    ///   print line breaks, which keeps a key's value from injecting lines into the file.
     fn derive(&self, name: &str, operands: &[Value], mut result: Value) -> Value {
         if self.mode.is_plain_ansible() {
             return result;

@@ -139,9 +139,9 @@ impl<'s> Program<'s> {
             .map(|(name, block)| (*name, rewriter.rewrite(Code(block))))
             .collect();
 
-        // Keep a key's value from injecting lines: with the custom auto-escape mode, printing a
-        // value with a line break is an error. An Ansible template that reads no keys does not need
-        // this protection.
+        // Use the custom auto-escape mode, in which printing a value with a line break is an error.
+        // This keeps a key's value from injecting lines into the file. An Ansible template that
+        // reads no keys or environment variables does not need this protection.
         let escaping = if mode.is_plain_ansible() {
             AutoEscape::None
         } else {

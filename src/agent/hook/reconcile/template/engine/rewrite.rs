@@ -28,9 +28,9 @@ const SLOTS: u8 = 50;
 /// The slot number that tells MiniJinja not to cache a lookup.
 const NO_SLOT: u8 = u8::MAX;
 
-/// Common filters and tests that run without an inserted runtime check, to save time. Those checks
-/// find type mistakes, and trace newly created strings back to their keys. Neither is needed for
-/// these filters and tests.
+/// Common filters and tests that run without instrumentation, to save time. Other calls are
+/// instrumented to detect type mistakes, and to record which key a resulting string came from. The
+/// filters and tests listed here need neither.
 const UNPROBED_FILTERS: [&str; 5] = ["bool", "d", "default", "float", "int"];
 const UNPROBED_TESTS: [&str; 5] = ["address", "defined", "host", "name", "undefined"];
 
@@ -114,9 +114,9 @@ impl<'s> Rewriter<'_, 's> {
 
     /// Builds the runtime check for the template condition at instruction `pc`.
     ///
-    /// If the tested value must be defined, sets `Condition::required` to the variable name to
-    /// report when it is undefined. `required` stays `None` for a value that may be absent, such as
-    /// a key, an optional JSON field or an optional argument.
+    /// If the tested variable must be defined, sets `Condition::required` to its name, for use in
+    /// messages. `required` stays `None` for a value that may be absent, such as a key, an optional
+    /// JSON field or an optional argument.
     fn describe_condition(&self, code: Code<'_, 's>, pc: u32, test: TruthTest) -> Condition {
         let mut condition = Condition {
             test,
@@ -241,9 +241,9 @@ impl<'s> Patch<'s> {
                 self.check_operands(kind, literal);
             }
             I::GetItem => self.check_operands(Operator::Subscript, literal),
-            // A field access `x.field` normally gets a runtime check, in case `x` is a key's value
-            // that the template forgot to parse. These four names are fields of the entries that
-            // `ls()` returns. Skip the check for them, to keep loops over many keys fast.
+            // Skip the type check for these four fields of `ls()` entries, to keep loops over many
+            // keys fast. Any other access `x.field` is checked at runtime, in case `x` is a key's
+            // value that the template forgot to parse.
             I::GetAttr("key" | "name" | "value" | "dir") if code.variable(previous).is_some() => {}
             I::GetAttr(_) => self.check_top(Check::Field),
             I::PushLoop(_) | I::FastRecurse => self.check_top(Check::Iteration),
@@ -338,7 +338,8 @@ fn move_slot(slot: u8) -> u8 {
     if slot < SLOTS - 1 { slot + 1 } else { NO_SLOT }
 }
 
-/// Removes whitespace from a dotted filter or test name, such as `ansible.builtin.join`.
+/// Removes any whitespace around the dots in a filter or test name, so that `ansible . builtin .
+/// join` becomes `ansible.builtin.join`.
 pub(super) fn remove_spaces(name: &str) -> String {
     name.split_ascii_whitespace().collect()
 }

@@ -60,16 +60,16 @@ impl Rules {
         Ok(())
     }
 
-    /// Returns whether `value` is a string that satisfies `has_form`.
+    /// Returns whether `value` is a string that satisfies `has_form` and is subject to type checks.
     ///
-    /// With `syntax: ansible`, the string must also come from a key. Other strings are exempt from
-    /// the type checks, because they must behave as they do in Ansible.
+    /// With `syntax: ansible`, only strings from keys are type-checked. All other strings must
+    /// behave as they do in Ansible.
     fn is_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
         value.as_str().is_some_and(has_form) && (!self.options.is_ansible || is_from_key(value))
     }
 
-    /// Like `is_text`, but returns false for a value that the template explicitly converted with
-    /// the `string` filter.
+    /// Returns the same as `is_text`, except false for a value that the template explicitly
+    /// converted with the `string` filter.
     fn is_unintended_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
         self.is_text(value, has_form) && !trace::find_origin(value).is_declared_text
     }
@@ -150,11 +150,11 @@ impl Rules {
                 return self.report(Mistake::NumberComparison, text);
             }
 
-            // Report a comparison between a string and a boolean if the string looks like a
-            // boolean, or if a key's value is compared with `true`.
+            // Report a comparison with a boolean in two cases:
             //
-            // Allow other comparisons with `false`, because `get(KEY, false) != false` is a valid
-            // test for whether a key exists.
+            // - The string looks like a boolean.
+            // - The string is a key's value, and the boolean is `true`. This case excludes `false`,
+            //   because `get(KEY, false) != false` is a valid test for whether a key exists.
             let is_flag_comparison = other.kind() == ValueKind::Bool
                 && (self.is_text(text, is_flag) || other.is_true() && trace::is_key_value(text));
             if is_flag_comparison {
@@ -234,9 +234,9 @@ impl Rules {
             return self.check_parsed(container);
         }
 
-        // Searching a list for an `item` of a different type is probably a mistake. Report nothing
-        // if any of the first `SAMPLE_ITEMS` elements has the same type as `item`, because a list
-        // such as `[true, 'true']` mixes types on purpose.
+        // Searching a list is probably a mistake if `item` differs in type from the list's
+        // elements. One element of the same type among the first `SAMPLE_ITEMS` is enough to pass,
+        // because a list such as `[true, 'true']` mixes types on purpose.
         let sample = || order::ignore_listing(|| list_items(container)).take(SAMPLE_ITEMS);
         if sample().any(|candidate| candidate.kind() == item.kind()) {
             return Ok(());
@@ -262,7 +262,8 @@ impl Rules {
         self.check_parsed(container)
     }
 
-    /// Reports a key's value that is used as a list or mapping without being parsed first.
+    /// Reports a type mistake if a template uses a key's value as a list or mapping without parsing
+    /// it first.
     pub(super) fn check_parsed(self, value: &Value) -> Checked {
         if self.is_unintended_text(value, is_collection_text) && is_from_key(value) {
             return self.report(Mistake::Unparsed, value);
@@ -383,10 +384,10 @@ impl Rules {
     }
 }
 
-/// Fails if `value` is a string, with a hint to convert it to a number.
+/// Fails if `value` is a string. The error suggests converting it to a number.
 ///
-/// This check fails even if the hook does not set `strict`. To avoid breaking a working template,
-/// call it only before an operation that would reject a string anyway.
+/// Call this only before an operation that would reject a string anyway. It fails even for a hook
+/// without `strict`, so any other use could break a working template.
 pub(super) fn require_number(value: &Value) -> Checked {
     if value.as_str().is_some() {
         return Err(Mistake::Arithmetic.to_error(value));

@@ -184,8 +184,8 @@ impl Converter<'_> {
     /// Wraps `collection`, a list or mapping from `vars`, so that a template fails when it reads an
     /// item that uses unsupported YAML. The other `items` stay readable.
     ///
-    /// If all items are supported, returns `collection` itself, or a mutable version of it with
-    /// `syntax: ansible`.
+    /// If all items are supported, returns `collection` without that wrapper. For a `syntax:
+    /// ansible` template, it is made mutable first.
     fn guard<'t>(
         &self,
         collection: Value,
@@ -216,9 +216,9 @@ impl Converter<'_> {
     }
 }
 
-/// A list or mapping from `vars` that contains unsupported items, such as strings with `{{ ... }}`
-/// that Ansible would evaluate. The template fails if it reads one of these items, even through a
-/// filter that ignores invalid values.
+/// A wrapper for a list or mapping from `vars` that has unsupported items, such as strings with `{{
+/// ... }}` that Ansible would evaluate. It records any read of these items, so that the rendering
+/// fails even if a filter would ignore the bad item.
 #[derive(Debug)]
 struct Guarded {
     collection: Value,

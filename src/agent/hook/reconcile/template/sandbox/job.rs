@@ -52,14 +52,15 @@ pub(crate) struct JobTemplate {
 
 #[derive(Debug, Default)]
 pub(crate) struct Rendering {
-    /// The rendered text of each template, in the order of the hook file.
+    /// The rendered text of each template, in the order in which the hook file lists the templates.
     pub(crate) texts: Vec<String>,
     pub(crate) warnings: Vec<String>,
     pub(crate) order_verdicts: OrderVerdicts,
 }
 
 impl Job {
-    /// Passes the output of each template to `emit`, and stops at the first error.
+    /// Renders or checks each template, depending on `self.task`, and passes its output to `emit`.
+    /// Stops at the first error.
     pub(super) fn execute(
         &self,
         tree: &Arc<Tree>,

@@ -112,9 +112,9 @@ fn decode(item: &Node) -> Vec<u8> {
     check::decode_file(&to_entry(item), &mut Report::default()).unwrap_or_default()
 }
 
-/// Undoes the substitution of variables such as `$private_ipv4` in the `write_files` item that
-/// embeds a cloud-config. That document must keep its variables, because they are substituted anew
-/// at each boot.
+/// Restores the original form of the `write_files` item that embeds another cloud-config. This
+/// undoes the substitution of variables such as `$private_ipv4`. The embedded cloud-config must
+/// keep its variables, because they are substituted anew at each boot.
 fn restore_variables(outer: &mut Node, written: &Node) {
     let Value::Map(pairs) = &mut outer.value else {
         return;
@@ -174,8 +174,8 @@ fn report_misplaced(node: &Node, items: &[&Node], report: &mut Report) {
     }
 }
 
-/// Validates a `write_files` item that contains a cloud-config, and parses that cloud-config.
-/// Positions in the result refer to `outer`, the text of the enclosing document.
+/// Validates a `write_files` item that contains a cloud-config, and parses that cloud-config. The
+/// line and column numbers in the result refer to `outer`, the text of the enclosing document.
 fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Report) -> Option<Node> {
     let entry = to_entry(item);
     for key in item
@@ -266,9 +266,8 @@ fn move_to(node: &mut Node, position: Position) {
     }
 }
 
-/// Returns the sections of an embedded cloud-config that must be parsed: `coreos`, and any section
-/// with an unknown name, so that validation can report that name. Only `coreos` is applied, so
-/// every other section gets a warning.
+/// Returns the `coreos` section of an embedded cloud-config, and warns that all other sections are
+/// ignored. Also returns any section with an unknown name, so that validation can report the name.
 fn select_sections(inner: &Node, report: &mut Report) -> Vec<(Node, Node)> {
     let mut pairs = inner.pairs().to_vec();
     pairs.retain(|(key, _)| {

@@ -7,7 +7,6 @@ use super::report::Position;
 use super::substitute;
 use crate::agent::announce::settings::variable;
 
-/// The environment variable that sets the member's name.
 pub(super) const NAME: &str = "ETCD_NAME";
 
 /// The host's state before `etcd-cloudinit` changes anything.

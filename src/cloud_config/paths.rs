@@ -32,7 +32,8 @@ pub(super) const DOCUMENT_RECORD: &str = "/var/lib/etcd-cloudinit/document";
 /// one per line. A later run uses the list to remove obsolete announcers.
 pub(super) const ANNOUNCE_RECORD: &str = "/run/etcd-cloudinit/announced";
 
-/// The directory of the files that `etcd-announce@.service` reads.
+/// The directory of the announcers' settings. `etcd-announce@NAME.service` reads `NAME.conf` from
+/// it.
 pub(super) const ANNOUNCE_DIRECTORY: &str = "/etc/etcd/announce.d/";
 
 /// The directory from which systemd passes credentials to services.

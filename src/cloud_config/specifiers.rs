@@ -8,7 +8,7 @@ use super::report::Report;
 use crate::config::values::has_specifier;
 
 /// The placeholder that `--validate` uses as both host name and machine ID. No real machine ID has
-/// this value, so the placeholder also shows that the run is only a validation.
+/// this value, so `expand` also uses it to recognize a `--validate` run.
 pub(super) const EXAMPLE: &str = "example";
 
 /// Expands the systemd specifiers `%H` and `%m` in the addresses and URLs of `coreos.etcd` and
@@ -58,11 +58,11 @@ pub(super) fn expand(
     }
 }
 
-/// Replaces a `name` that contains a specifier, such as `%H`, with the first name in
+/// Replaces a member `name` that contains a systemd specifier, such as `%H`, with the first name in
 /// `initial-cluster`.
 ///
-/// `--validate` needs this because it expands specifiers to a placeholder, which `initial-cluster`
-/// does not list.
+/// This avoids a false error from `--validate`, which would expand the specifier to a placeholder
+/// and then fail to find that name in `initial-cluster`.
 fn assume_first_member(etcd: &mut Node) {
     let list = etcd.get("initial-cluster").or(etcd.get("initial_cluster"));
     let Some((first, _)) = list

@@ -34,7 +34,8 @@ pub struct Host<'o> {
     /// Whether `root` is `/`, so that the running systemd can be queried about units.
     is_running: bool,
     out: &'o mut dyn Write,
-    /// Errors that do not stop the run.
+    /// The non-fatal errors so far. They are returned together as `Error::Incomplete` at the end of
+    /// the run.
     pub(super) errors: Vec<Error>,
     pub(super) has_changed: bool,
     /// The lock that prevents concurrent runs of `etcd-cloudinit`. It is held until the `Host` is

@@ -10,8 +10,8 @@ use nix::fcntl::OFlag;
 
 use crate::host::stderr;
 
-/// The directory of the lock file when `--root` is not given. Only root may open the file, so that
-/// other users cannot hold the lock.
+/// The directory of the lock file when `--root` is not given. The file is private to the superuser,
+/// so that other users cannot hold the lock.
 const DIRECTORY: &str = "run/etcd-cloudinit";
 
 /// The lock file used with `--root`. It is removed after the run, so that it does not stay in the

@@ -129,7 +129,8 @@ impl Host<'_> {
         }
     }
 
-    /// Returns the content, mode and numeric owner to write for `file`. An unknown owner is left unset.
+    /// Returns the content, mode and numeric owner to write for `file`. The owner is `None` if its
+    /// user or group name does not exist on this host.
     fn spec<'f>(&self, file: &'f File) -> disk::FileSpec<'f> {
         let owner = file.owner.as_ref();
         disk::FileSpec {

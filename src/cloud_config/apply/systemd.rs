@@ -28,7 +28,7 @@ pub(super) fn is_active(unit: &str) -> bool {
     output.is_ok_and(|output| has_read_files(String::from_utf8_lossy(&output.stdout).trim()))
 }
 
-/// Returns whether systemd has no unit with this name; false if systemd cannot be queried.
+/// Returns whether systemd reports the unit as not found. Returns false if the query fails.
 pub(super) fn is_missing(unit: &str) -> bool {
     let mut command = Command::new("systemctl");
     command.args(["show", "--property=LoadState", "--", unit]);
@@ -44,8 +44,9 @@ fn query(verb: &str, unit: &str) -> io::Result<Output> {
         .output()
 }
 
-/// Returns whether a unit in this systemd state may already have read its configuration. The state
-/// `activating` includes a unit that is waiting to be restarted.
+/// Returns whether a unit in this systemd state may already have read its configuration.
+/// `activating` counts too, because systemd also reports it for a unit that has run and is waiting
+/// to be restarted.
 fn has_read_files(state: &str) -> bool {
     matches!(state, "active" | "activating" | "reloading" | "refreshing")
 }
@@ -59,7 +60,8 @@ pub(super) fn load_queued(root: &Path) -> BTreeSet<(String, String)> {
         .collect()
 }
 
-/// Saves the `(verb, unit)` commands queued since boot.
+/// Saves which `systemctl` commands have been queued since boot, as `(verb, unit)` pairs. Later
+/// runs of `etcd-cloudinit` read them to avoid repeating a command.
 ///
 /// # Errors
 ///

@@ -10,7 +10,7 @@ use super::users::{KeyHolder, User};
 /// The validated settings of a document, from which a plan is built.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checked {
-    /// The host name to set; `None` to keep it.
+    /// The host name to set, or `None` to keep the current name.
     pub hostname: Option<String>,
     /// The host name to write to `/etc/hosts`, or `None` to leave that file unchanged.
     pub hosts: Option<String>,

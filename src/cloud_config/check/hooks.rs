@@ -19,7 +19,8 @@ pub struct HookChanges {
     /// The hook files to remove, with their contents. An earlier run of `etcd-cloudinit` wrote
     /// them, but the cloud-config no longer lists them.
     pub remove: Vec<HookFile>,
-    /// Whether the host has hook files other than those in `remove`.
+    /// Whether the host has hook files other than those in `remove`. If so, the removal does not
+    /// stop `etcd-hooks.service`.
     pub has_others: bool,
     /// Whether an earlier run of `etcd-cloudinit` left a list of the hook files that it wrote.
     pub has_record: bool,

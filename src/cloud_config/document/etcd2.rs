@@ -65,7 +65,8 @@ const WITHOUT_EFFECT: &[&str] = &[
 /// The etcd 2 options that are rejected with an error when enabled.
 const REFUSED: &[&str] = &["discovery_srv", "force_new_cluster"];
 
-/// The default client port of etcd 0.4.
+/// The default client port of etcd 0.4. Among several advertised client URLs, the one with this
+/// port is preferred.
 const CLIENT_PORT: &str = ":4001";
 /// The default peer port of etcd 0.4.
 const PEER_PORT: &str = ":7001";
@@ -73,7 +74,7 @@ const PEER_PORT: &str = ":7001";
 /// The value of each option and its position in the document, by option name.
 type Values = BTreeMap<String, (String, Position)>;
 
-/// Translates the `coreos.etcd2` section into `variables`.
+/// Translates the options in the `coreos.etcd2` section to environment variables for the daemon.
 pub(super) fn parse(section: &Entry<'_>, variables: &mut Variables, report: &mut Report) {
     const WHAT: &str = "coreos.etcd2";
     let mut values = Values::new();
@@ -260,9 +261,9 @@ fn to_listen_address(url: &str, has_certificate: bool) -> String {
 
 /// Validates `initial-cluster-state`, whose value `existing` forbids creating a new cluster.
 ///
-/// Passes `existing` to the daemon only if discovery is used. Without discovery, this host has
-/// already been left out of `ETCD_PEERS`, which has the same effect: a host that is missing from
-/// its own peer list never creates a cluster.
+/// The daemon needs that value only if discovery is used. With a static member list, `set_peers`
+/// enforces it by leaving this host out of `ETCD_PEERS`: a host that is missing from its own peer
+/// list never creates a cluster.
 fn set_state(values: &Values, variables: &mut Variables, report: &mut Report) {
     match values.get("initial_cluster_state") {
         Some((state, position)) if state == "existing" => {

@@ -9,8 +9,8 @@ use crate::util::nearest::nearest;
 use crate::yaml::node::{Entry, Located, Node, Value};
 use crate::yaml::report::{Position, Report, quoted};
 
-/// The hook settings that are unsafe to ignore. Ignoring one could make a command run as root, or
-/// leave a file world-readable.
+/// The hook settings for which a misspelled name is an error, whereas other unknown settings are
+/// ignored. Ignoring one of these could make a command run as root, or leave a file world-readable.
 const RESTRICTIONS: [&str; 3] = ["user", "mode", "owner"];
 
 /// A hook defined by one item of the document's `coreos.exec-watch` list.

@@ -15,8 +15,8 @@ pub(in crate::cloud_config) enum HooksFrom {
     Absent,
     /// The section, at the given position, lists no prefixes.
     Empty(Position),
-    /// The section lists prefixes. Holds the content of the opt-in file, which tells
-    /// `etcd-hooks.service` to load hooks from them.
+    /// The section lists prefixes. Holds the content of the `hooks-from` file, which tells
+    /// `etcd-hooks.service` to load hooks from those prefixes.
     OptIn(String),
 }
 

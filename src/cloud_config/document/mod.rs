@@ -1,8 +1,8 @@
-//! Parses the sections of a cloud-config. Values are checked for their type here, and validated
-//! further in `check`.
+//! Parses the sections of a cloud-config, and checks the types of their values. The `check` module
+//! validates the values further.
 //!
-//! Unknown keys and values of the wrong type are skipped with a warning. In a security setting,
-//! such a mistake is an error.
+//! An unknown key or a value of the wrong type is skipped with a warning. If the mistake affects a
+//! security-related option, it is an error instead.
 
 mod announce;
 mod credentials;

@@ -177,9 +177,8 @@ fn check_paths(root: &Node, node: &Node, written: &[Located<String>], report: &m
     }
 }
 
-/// Returns the path of the etcd configuration or credential file that `entry` seems to name.
-/// Returns `None` if `entry` does not look like a `path` setting for such a file. Tolerates one
-/// typo in a credential's path.
+/// Checks whether `entry` looks like a `path` setting for an etcd configuration or credential file.
+/// If so, returns that file's correct path. A credential's path is recognized even with one typo.
 fn find_intended_path(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let (key, given) = match entry.written.split_once([':', '=', ' ']) {
         Some(parts) => parts,

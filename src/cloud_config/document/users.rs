@@ -26,7 +26,8 @@ pub struct User {
     pub groups: Vec<Located<String>>,
     /// Whether to skip creating a group named after the user.
     pub no_user_group: bool,
-    /// Whether to pass `--system` to useradd(8), which creates an account for a service.
+    /// Whether to create a system account, meant for a service rather than a person (`useradd
+    /// --system`).
     pub system: bool,
     /// Whether to leave the user out of the lastlog and faillog databases.
     pub no_log_init: bool,

@@ -349,8 +349,8 @@ pub(super) fn value(
     let is_list = kind == Kind::List && matches!(entry.value.value, Value::List(_));
     let is_text = entry.value.scalar().is_some()
         || is_list && entry.value.children().all(|item| item.scalar().is_some());
-    // Allow an empty `proxy` option. If one template generates the cloud-config of both members and
-    // workers, it leaves `proxy` empty for members.
+    // Allow an empty `proxy` option. Users may generate the cloud-configs of members and workers
+    // from one template, which leaves `proxy` empty for members.
     let is_member = entry.name == "proxy" && entry.value.value == Value::Null;
     if !is_text && !is_member && is_security_key(&entry.name) {
         let message = format!(

@@ -1,6 +1,6 @@
-//! Checks that `--join` would not abandon data that this host already stores.
+//! Checks that `--join` does not conflict with the etcd data that this host already stores.
 //!
-//! Without this check, `--join` would report success, and the problem would appear only when the
+//! Without this check, `--join` would report success, and the conflict would appear only when the
 //! daemon restarts. The daemon never discards its keys, so it would either fail to start or stay in
 //! its old cluster.
 
@@ -145,9 +145,9 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
             .any(|peer| peer.is_same_endpoint(address))
     };
 
-    // If this host is its cluster's only member, the new options (`next`) keep that cluster only if
-    // they make the other hosts join this host. Hosts join the listed peer with the lowest address
-    // (`founder`), so check that `founder` is this host.
+    // This host may be its cluster's only member. The new options (`next`) then describe the same
+    // cluster only if they make the other hosts join this host. Hosts join the listed peer with the
+    // lowest address (`founder`), so check that `founder` is this host.
     if member.is_alone {
         let is_static_list = get(next, "ETCD_CLUSTER_SIZE")
             .or(get(next, "ETCD_INITIAL_CLUSTER"))
@@ -157,9 +157,9 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
         return !is_founder;
     }
 
-    // If the cluster options are unchanged, assume that they still name this member's cluster. The
-    // address comparison below is not enough, because the options may use a discovery token or a
-    // DNS name that is not in the stored member list.
+    // If the cluster options are unchanged, assume that they still refer to this member's cluster.
+    // Comparing them with the stored member addresses could wrongly suggest another cluster,
+    // because the options may use a discovery token or a different DNS name.
     let is_unchanged = CLUSTER_OPTIONS
         .iter()
         .all(|name| get(current, name) == get(next, name));

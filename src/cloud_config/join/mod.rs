@@ -47,9 +47,9 @@ pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Resul
         return Err(Refusal::NoOptions);
     }
 
-    // Refuse invalid etcd options, because an operator runs `--join` by hand and will see the
-    // error. A run at boot behaves differently: it writes the invalid options, so that the daemon
-    // fails and its status shows why.
+    // Refuse invalid etcd options here, because an operator runs `--join` by hand and will see the
+    // error. At boot, `etcd-cloudinit` instead passes invalid options on to the daemon, so that the
+    // error shows up in the failed daemon's status.
     let findings = report.findings();
     if findings
         .iter()

@@ -84,11 +84,11 @@ impl Plan {
         }
     }
 
-    /// Updates the cloud-config file that `etcd-cloudinit.service` reads, to match `embedded`, the
-    /// version in the user-data.
+    /// Plans to overwrite `DOCUMENT`, the host's copy of the cloud-config, with `embedded`, the
+    /// current version from the user-data.
     ///
-    /// cloud-init writes that file only once, so the file would miss later changes to the
-    /// user-data. A file that was edited or removed on the host is left alone.
+    /// cloud-init writes the copy only once, so `etcd-cloudinit.service` would otherwise miss later
+    /// changes to the user-data. A copy that was edited or removed on the host is left alone.
     pub(in crate::cloud_config) fn update_copy(
         &mut self,
         embedded: &str,
@@ -132,12 +132,12 @@ impl Plan {
     }
 }
 
-/// Decides whether to remove the credential `name` from the host. If so, returns the document
+/// Returns `Some` if the credential `name` must be removed from the host. The value is the document
 /// position at which to warn about the removal.
 ///
-/// A credential is removed if the document has `coreos.etcd` but omits the credential. The
-/// exception is a member's peer secret. It stays on the host, so that an operator can delete it
-/// from the user-data after the first boot.
+/// A credential is removed if the document has `coreos.etcd` but omits the credential. A member's
+/// peer secret is kept even then, so that an operator can delete the secret from the user-data
+/// after the first boot.
 fn find_removal_position(document: &Document, name: &str) -> Option<Position> {
     let values = &document.etcd.values;
     let proxy = values.get("ETCD_PROXY");

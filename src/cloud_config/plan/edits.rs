@@ -62,11 +62,11 @@ impl Plan {
                 // Do not restart the hooks, because only the header comment differs.
                 Some(current) if current == new => file.notify = Notify::Nothing,
                 Some(current) if written.is_some_and(|written| written == current) => {}
-                // The file was edited on this host. Keep the edit if the cloud-config's version is
-                // unchanged since an earlier run recorded it (`written`).
+                // The file was edited on this host. Keep the edit if the cloud-config still has the
+                // content that an earlier run wrote (`written`).
                 //
-                // Releases older than 0.3.0 did not record the files from `write_files`
-                // (`is_listed`). So also keep the edit if such a file has no record.
+                // Also keep the edit if the file comes from `write_files` (`is_listed`) and
+                // `written` is `None`, because releases older than 0.3.0 did not record such files.
                 Some(_)
                     if written.map_or(is_listed, |written| is_same(written, new, addresses)) =>
                 {

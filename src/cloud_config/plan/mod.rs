@@ -69,8 +69,8 @@ pub(super) fn plan_with(
 /// Keeps only the last write of each path, so that a repeated run does not change a file and then
 /// change it back.
 ///
-/// `HOOK_RECORD`, the list of generated hooks, is exempt. It is written both before and after the
-/// hook files, so that it stays complete if the run is interrupted.
+/// Keeps both writes of `HOOK_RECORD`, the list of generated hooks. That list is written before and
+/// after the hook files, so that it stays complete if the run is interrupted.
 fn keep_last_writes(plan: &mut Plan) {
     let mut later: BTreeSet<String> = BTreeSet::new();
     let mut kept = Vec::new();

@@ -55,8 +55,8 @@ pub struct Remaining {
     /// The systemctl commands issued since boot, as `(verb, unit)` pairs. They are saved so that a
     /// later run of `etcd-cloudinit` does not repeat a command for an unchanged unit.
     ///
-    /// Each pair comes with its index in `commands`, so that a command that fails is not saved. The
-    /// index is `None` for a command that an earlier run issued.
+    /// Each pair comes with its index in `commands`, or `None` if an earlier run issued it.
+    /// `queued_except` uses the index to leave out the commands that have failed.
     pub queued: Vec<((String, String), Option<usize>)>,
 }
 

@@ -20,9 +20,8 @@ const NAME: &str = "etcd.cloud-config";
 /// Loads the cloud-config from the systemd credential, or from cloud-init's user-data if the
 /// credential is missing.
 ///
-/// The credential may be an unedited copy that an earlier run took from the user-data. The
-/// user-data is then preferred, because the copy may be stale, or truncated by a typo in the
-/// user-data.
+/// Also prefers the user-data if the credential is just an unedited copy that an earlier run took
+/// from the user-data. The copy may be stale, or incomplete because the user-data had a typo.
 ///
 /// # Errors
 ///
@@ -69,8 +68,8 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
 /// Returns whether the user-data configures etcd in exactly one place: a top-level `coreos`
 /// section, or a document embedded in `write_files`.
 ///
-/// Returns false for empty user-data. If an operator clears the user-data, the host therefore keeps
-/// using its saved copy of the cloud-config.
+/// If so, `load` prefers the user-data to an unedited copy saved on the host. Returns false for
+/// empty user-data, so that the saved copy stays in use if an operator clears the user-data.
 fn has_one_document(user_data: &Loaded) -> bool {
     let bytes = user_data.bytes.as_deref().unwrap_or_default();
     if let Some(found) = embedded::extract(bytes) {
@@ -80,7 +79,8 @@ fn has_one_document(user_data: &Loaded) -> bool {
     let text = String::from_utf8_lossy(bytes);
     // No document could be extracted from `write_files`, so look for a top-level `coreos` section.
     //
-    // Also return true if the user-data has `write_files` and mentions the path `DOCUMENT`. The
-    // entry for that path may be malformed, and the parser should run to report the mistake.
+    // Also accept a nested `coreos` section if the user-data mentions the path `DOCUMENT`. The
+    // `write_files` item for that path may be malformed, and the parser should run to report the
+    // mistake.
     text.contains("\ncoreos:") || text.contains(DOCUMENT) && embedded::has_section(bytes)
 }

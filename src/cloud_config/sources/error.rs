@@ -62,7 +62,8 @@ pub enum SourceError {
     /// run out of file descriptors.
     #[error("cannot start the HTTP client: {0}")]
     Runtime(io::Error),
-    /// The server did not respond.
+    /// The download gave no usable response. For example, the connection failed, or the response
+    /// was too large or was an insecure redirect.
     #[error("cannot fetch {url}: {error}")]
     Fetch {
         /// The document's full URL, as the user gave it.

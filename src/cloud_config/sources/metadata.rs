@@ -101,7 +101,6 @@ pub(crate) fn read_instance_data(root: &Path) -> Result<Value, SourceError> {
     read_json(&root.join(INSTANCE_DATA.trim_start_matches('/')))
 }
 
-/// Returns the addresses in cloud-init's instance data.
 pub(crate) fn from_instance_data(instance: &Value) -> Addresses {
     find_addresses(&OBJECTS.map(|object| instance.pointer(object)))
         .or(from_network_data(&instance["ds"]["network_json"]))

@@ -19,17 +19,17 @@ pub use crate::compat::driver::Change;
 /// A change of the membership or of the cluster's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ClusterChange {
-    /// Admit a new member as a learner, which becomes a voter once it has caught up. For an
-    /// existing member, update its name and addresses. The same log entry removes any dead member
-    /// that has the same name.
+    /// Admit a new member as a learner, which becomes a voter once it has caught up. If a dead
+    /// member has the same name, replace it in the same log entry. If the requester is already a
+    /// member, update its name and addresses instead.
     Join(JoinRequest),
     /// Admit a host like [`Self::Join`], using a join permit: a reservation of the given member id
     /// for the host's peer URL.
     JoinByPermit(JoinRequest, MemberId),
     /// Check whether the member may join, without changing anything.
     MayJoin(JoinRequest),
-    /// Promote a learner that has caught up, unless an operator asked for it to stay a learner. In
-    /// both cases, delete the learner's join permit, which reserved its member ID.
+    /// Complete the join of a learner that has caught up: delete its join permit, which reserved
+    /// its member ID, and make it a voter. It stays a learner if an operator asked for that.
     Promote(MemberId),
     /// Remove a member, dead or alive. A leader that is to be removed transfers leadership first.
     Remove(MemberId),
@@ -67,7 +67,8 @@ pub(super) enum Step {
 /// settings.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Plan {
-    /// Do nothing, because the change needs no log entry.
+    /// Propose no log entry, for example because the request is only a check or is already
+    /// fulfilled.
     Nothing,
     /// Propose one log entry that holds this store command and these changes to Raft's
     /// configuration.
@@ -200,8 +201,8 @@ fn decide_admission(
 
 /// Plans the promotion of a learner that has caught up.
 ///
-/// A member that was explicitly added as a learner is not promoted automatically. For that member,
-/// the plan only deletes its permission to join the cluster, which it has now used.
+/// A member that was explicitly added as a learner is not promoted automatically. The plan instead
+/// records that it has finished joining, and now waits for an operator to promote it (`Hold`).
 fn plan_caught_up(id: MemberId, store: &Store, configuration: &Configuration) -> Plan {
     let steps = vec![Step::AddVoter(id.get())];
     match (store.permit(id), store.stays_learner(id)) {

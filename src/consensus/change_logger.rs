@@ -14,8 +14,8 @@ const QUEUED_MAX: usize = 8192;
 /// Time for which the logging thread sleeps after draining its queue, so that the driver need not wake it for every line.
 const PAUSE: Duration = Duration::from_millis(5);
 
-/// A handle to the thread that prints audit records to the daemon's log. The thread is started for
-/// the first record.
+/// A handle to the thread that prints audit records to the daemon's log. The thread starts when the
+/// first record is logged.
 #[derive(Default)]
 pub(super) struct ChangeLogger {
     queue: Option<SyncSender<(Box<LoggedChange>, usize)>>,

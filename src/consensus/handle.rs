@@ -36,7 +36,6 @@ pub struct Handle {
     shared: Arc<Shared>,
 }
 
-/// The state that all handles of a member share, besides the applied state.
 #[derive(Default)]
 pub(super) struct Shared {
     /// The registry of v3 watches. The driver wakes them after applying entries.

@@ -117,9 +117,9 @@ impl Metrics {
         self.unsynced_since.set(encode_time(since));
     }
 
-    /// Records whether the leader reaches too few voters to serve clients, and since when. To
-    /// prevent split brain, the leader must reach a majority of all voters, including any initial
-    /// voters that have not joined yet.
+    /// Records whether, and since when, the leader cannot reach a majority of all voters. Unlike
+    /// Raft's quorum, this also counts the cluster's initial voters that have not joined yet.
+    /// Without that majority, the leader serves no clients, to prevent split brain.
     pub(super) fn set_quorum_lost(&self, is_lost: bool, now: Duration) {
         let since = is_lost.then(|| self.quorum_lost_since().unwrap_or(now));
         self.quorum_lost_since.set(encode_time(since));

@@ -11,8 +11,8 @@ pub(super) const HEARTBEAT_TICKS: u32 = 50;
 /// Maximum bytes of entries in one append to a peer, unless a single entry is larger.
 const APPEND_BYTES_MAX: u64 = 1 << 20;
 
-/// Maximum number of unacknowledged appends to a follower that is far behind. `core/pipeline.rs`
-/// raises the limit for followers that keep up.
+/// The lowest limit on unacknowledged appends per follower. It applies to a follower that is far
+/// behind. `Pipeline::window` raises the limit for followers that keep up.
 pub(super) const APPENDS_IN_FLIGHT_MIN: usize = 4;
 
 /// Number of bytes that may be proposed and uncommitted; beyond that, proposals wait.
@@ -112,7 +112,6 @@ impl Settings {
         (u64::from(self.boot) << 40) + self.first_number
     }
 
-    /// Returns the length of a tick of the raft crate.
     pub(super) fn raft_tick(&self) -> Duration {
         self.heartbeat / HEARTBEAT_TICKS
     }
@@ -151,10 +150,11 @@ impl Settings {
             // whose index does not directly precede them. A follower would then acknowledge entries
             // that it never received. `Core` batches proposals instead.
             batch_append: false,
-            // Avoid `LeaseBased`, because a paused process would resume serving reads under an expired lease.
+            // Confirm reads with a quorum. `LeaseBased` assumes that leadership lasts for a fixed
+            // time, so a leader whose process was paused could serve stale reads.
             read_only_option: raft::ReadOnlyOption::Safe,
-            // Do not broadcast each new commit index, because `core/commit_notifier.rs` notifies
-            // followers with fewer messages.
+            // Disable the raft crate's broadcast of each new commit index.
+            // `core/commit_notifier.rs` does the same job with fewer messages.
             skip_bcast_commit: true,
             ..Default::default()
         }

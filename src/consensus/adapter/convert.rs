@@ -1,8 +1,8 @@
 //! Conversions between oxetcd's types and those of the raft crate.
 //!
-//! The raft crate decodes the `data` field of membership entries. That field is left empty, so that
-//! untrusted bytes from peers never reach the crate's decoder. The membership change goes in the
-//! `context` field instead, in oxetcd's own encoding.
+//! A membership entry carries its change in the `context` field, in oxetcd's own encoding.
+//! `to_raft_entry` leaves the entry's `data` field empty. The raft crate would decode that field,
+//! and untrusted bytes from peers must not reach the crate's decoder.
 
 use raft::eraftpb;
 use raft::prelude::{ConfState, MessageType};

@@ -53,7 +53,8 @@ pub(crate) enum InvalidMessage {
 ///
 /// [`InvalidMessage`]: the message must not be passed to the raft crate.
 pub(crate) fn check(message: &RaftMessage, log_state: LocalLogState) -> Result<(), InvalidMessage> {
-    // Skip this check at term 0, because a joining member does not know the cluster's term yet.
+    // Reject a term that is implausibly far ahead of this member's. Accept any term while this
+    // member is at term 0, because a joining member does not know the cluster's term yet.
     if log_state.term > 0 && message.term > log_state.term.saturating_add(TERM_JUMP_MAX) {
         return Err(InvalidMessage::Term);
     }

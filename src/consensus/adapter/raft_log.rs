@@ -153,8 +153,7 @@ impl RaftLog {
         self.entries.iter().filter(move |entry| entry.index > index)
     }
 
-    /// Returns whether a follower needs a newer snapshot than [`RaftLog::snapshot_meta`], and
-    /// clears that request.
+    /// Returns whether a follower needs a newer snapshot than the current one, and resets the flag.
     pub(crate) fn take_newer_wanted(&self) -> bool {
         self.newer_wanted.take()
     }

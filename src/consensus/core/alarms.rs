@@ -170,8 +170,8 @@ impl Core {
             full.map(|(member, _)| member.get()).collect()
         });
 
-        // Start the `TRANSFER_INTERVAL` pause only if a leadership transfer has begun. If no voter
-        // can take over, try again on the next tick.
+        // Record the time only if a transfer has begun, because it blocks further attempts for
+        // `TRANSFER_INTERVAL`. If no voter can take over, try again on the next tick.
         if self.transfer_leadership_if(|id, _| !full.contains(&id)) {
             self.alarms.transferred = Some(now);
         }

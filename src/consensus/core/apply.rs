@@ -27,7 +27,6 @@ use crate::wal::{Configuration, SnapshotMeta};
 pub(crate) struct Applier {
     applied: Arc<RwLock<AppliedState>>,
     subscriptions: Subscriptions,
-    /// The registry of this member's v3 watches.
     pub(super) watches: Arc<WatchIndex>,
     configuration: Configuration,
     applied_index: u64,
@@ -48,8 +47,8 @@ pub(crate) struct ApplyOutcome {
     pub(crate) bytes: u64,
     /// Whether the member list or the Raft configuration (voters and learners) changed.
     pub(crate) members_changed: bool,
-    /// The log index and store hash of the batch's last hash checkpoint, if any. Members compare
-    /// these hashes to detect divergence.
+    /// The log index and the result of the last store hashing in this batch, if any. Members hash
+    /// their stores every `hash_every` entries, and compare the hashes to detect divergence.
     pub(crate) hash: Option<(u64, u64)>,
 }
 
@@ -156,7 +155,6 @@ impl Applier {
         outcome
     }
 
-    /// Publishes the Raft status to readers, if it has changed.
     pub(crate) fn publish(&mut self, raft_status: RaftStatus) {
         if self.read().raft_status != raft_status {
             lock(&self.applied).raft_status = raft_status;
@@ -372,7 +370,8 @@ impl Applier {
     }
 
     /// Sends the buffered responses and events. Call this after [`Applier::apply`], before any new
-    /// watch starts. The buffered events are already in the history that a new watch searches.
+    /// watch starts. A watch that started in between could get an event twice: from the store's
+    /// history, and from this buffer.
     pub(crate) fn deliver(&mut self) {
         if self.responses.is_empty() && self.events.is_empty() {
             return;
@@ -416,9 +415,9 @@ fn lock(applied: &RwLock<AppliedState>) -> RwLockWriteGuard<'_, AppliedState> {
         .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// Unwraps a decoded log entry, and panics if decoding failed. A failure means that this member's
-/// release is too old or its memory is faulty. Skipping the entry would make the store diverge from
-/// the other members' stores.
+/// Unwraps a decoded Raft log entry. Decoding fails if this member's release is too old or its
+/// memory is faulty. The function then panics, because skipping the entry would make this store
+/// diverge from the other members' stores.
 fn expect_valid<T, E: std::fmt::Display>(result: Result<T, E>, index: u64) -> T {
     result.unwrap_or_else(|error| panic!("cannot decode the committed entry {index}: {error}"))
 }

@@ -18,7 +18,8 @@ const SETBACK_DIVISOR: u32 = 1_000;
 pub struct Clock {
     reading: ClusterTime,
     taken: Duration,
-    /// The term of the leader that this clock follows.
+    /// The Raft term of the leader with which this clock was last synchronized, or 0 before the
+    /// first synchronization.
     term: u64,
 }
 
@@ -47,12 +48,12 @@ impl Clock {
 
     /// Adjusts this clock to `reading`, a timestamp sent by the leader of `term`.
     ///
-    /// In a new term, adopts `reading` even if that sets the clock back, as can happen after a
-    /// restart. Key deadlines follow the leader's clock, so a member whose clock stayed ahead would
-    /// expire keys early once it became leader.
+    /// In a new term, adopts `reading` even if this clock is ahead of it, as can happen after a
+    /// restart. Key deadlines follow the leader's clock, so if this clock stayed ahead and this
+    /// member became leader, keys would expire early.
     ///
-    /// Within a term, sets the clock back only enough to correct drift, because an old timestamp
-    /// usually means a delayed message.
+    /// Within a term, a `reading` that is behind this clock usually just means a delayed message.
+    /// The clock is then set back only slightly, enough to correct drift.
     pub fn follow(&mut self, term: u64, reading: ClusterTime, now: Duration) {
         if term < self.term {
             return;

@@ -32,9 +32,9 @@ pub(super) struct DiskWatch {
     /// The preallocated WAL space that is left after the disk has filled up, in bytes. `None` if
     /// the disk is not full.
     space: Option<u64>,
-    /// The sequence number and size in bytes of each unsynced WAL write. The list cannot grow
-    /// without bound, because the sources of writes are limited: pending proposals, peer messages
-    /// and uncommitted entries (see `WalQueue`).
+    /// The sequence number and size in bytes of each unsynced WAL write. The list needs no limit of
+    /// its own, because pending proposals, peer messages and uncommitted entries are already
+    /// limited (see `WalQueue`).
     unsynced: VecDeque<(u64, u64)>,
 }
 
@@ -164,13 +164,13 @@ impl Core {
         self.disk.is_commit_due || self.is_disk_full() && self.snapshots.has_note()
     }
 
-    /// Returns an extra WAL write, without entries, that records the commit index. If a snapshot
-    /// has just been saved, the write records it too, so that the log can be compacted.
+    /// Returns a WAL write that has no entries, and only records the commit index and any newly
+    /// saved snapshot. Recording a snapshot allows the log to be compacted.
     ///
     /// Returns `None` unless one of these conditions holds:
     ///
-    /// - The WAL is idle, and lacks the latest commit index or snapshot.
-    /// - The disk is full, and a new snapshot allows the log to be compacted.
+    /// - The WAL is idle, and has yet to record the latest commit index or snapshot.
+    /// - The disk is full, and the WAL has yet to record the latest snapshot.
     pub(super) fn write_commit(&mut self, now: Duration) -> Option<WalWrite> {
         if !self.is_commit_due() {
             return None;

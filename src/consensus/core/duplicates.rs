@@ -33,10 +33,10 @@ impl Core {
                 // From cluster version 4 on, also drop retries of commands that are already
                 // applied.
                 //
-                // Below version 4, keep those retries. The follower may run an older release, which
-                // responds to its client only when it sees the command in the Raft log. It misses
-                // the original entry if it catches up through a snapshot, so it needs the
-                // duplicate.
+                // Below version 4, the follower may run an older release that needs the retry to be
+                // appended. That release responds to a client only when it sees the command in the
+                // Raft log, and it never sees the original entry if it catches up through a
+                // snapshot.
                 let is_applied =
                     |id| store.version() >= ClusterVersion::V4 && store.has_applied(id);
                 commands.retain(|command| {

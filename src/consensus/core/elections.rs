@@ -78,7 +78,8 @@ impl Core {
         false
     }
 
-    /// Brings the election timer up to date before a message of this kind is handled.
+    /// Advances the election timer to `now`. Call this before handling a Raft message of type
+    /// `kind`.
     pub(super) fn pass_time_before(&mut self, kind: RaftKind, now: Duration) {
         let is_from_leader = matches!(
             kind,
@@ -97,8 +98,8 @@ impl Core {
     /// prevent a split vote.
     ///
     /// A split vote can occur if this member and the sender both request pre-votes, and their logs
-    /// are equally up to date. The higher member id breaks the tie. If this member loses, it
-    /// abandons its campaign. If it wins, it drops the sender's requests for half an election
+    /// are equally up to date. If the sender has the higher id, this member abandons its campaign.
+    /// If this member has the higher id, it drops the sender's requests for half an election
     /// timeout.
     pub(super) fn may_see_vote_request(&mut self, from: MemberId, message: &RaftMessage) -> bool {
         let local_last = self.last_entry();
@@ -112,7 +113,7 @@ impl Core {
             return true;
         }
 
-        // In a tie, the member with the higher id wins, and here that is this member. So drop the
+        // If there is a tie at this point, this member has the higher id and wins. Drop the
         // sender's pre-vote request, but only during the first half of the election timeout. The
         // sender can then still be elected if this member's campaign stalls.
         !is_tie || raft.election_elapsed > self.settings.election_ticks / 2

@@ -7,8 +7,8 @@ use tracing::error;
 
 use crate::cluster::MemberId;
 
-/// The maximum number of recent store hashes kept for this member. The same limit applies to the
-/// hashes of all other members combined.
+/// The capacity of each of the two lists of recent store hashes: this member's own, and those
+/// received from other members.
 const HASHES_MAX: usize = 32;
 
 /// The result of comparing this member's store hash with those of the other members.

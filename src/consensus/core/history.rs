@@ -11,15 +11,16 @@ use super::Core;
 use crate::store::mvcc::{Keyspace, Revision};
 use crate::store::{ClusterTime, Store};
 
-/// The divisor that keeps a nearly full store from being compacted after every write. To be worth
-/// compacting for space, the v3 history must exceed `quota / QUOTA_SHARE_MIN` bytes or `LAG_BYTES /
-/// 2`, whichever is smaller.
+/// The fraction of the quota (1/64) that the v3 history must exceed before it is compacted to free
+/// space. This threshold keeps a nearly full store from being compacted after every write. For a
+/// large quota, the threshold is capped at half of `LAG_BYTES`.
 const QUOTA_SHARE_MIN: u64 = 64;
 
-/// The maximum size of the old key versions that are exempt from the quota, in bytes. The exemption
-/// lets writes continue near the quota while automatic compaction frees those versions.
+/// The maximum bytes of old key versions that do not count towards the quota. This allowance lets
+/// writes continue near the quota until automatic compaction frees those versions.
 ///
-/// The exemption needs a limit, because the leader's settings may turn that compaction off.
+/// The allowance is limited because the versions may not be freed soon: a retention setting on the
+/// leader turns the default compaction off.
 const LAG_BYTES: usize = 64 << 20;
 
 /// The size of the v3 history above which compaction is urgent, if the store is also near its
@@ -83,8 +84,8 @@ impl Core {
         }
     }
 
-    /// Returns how many `Maintain` log entries to propose. A compaction only makes old key versions
-    /// obsolete, and each `Maintain` entry then frees one batch of them.
+    /// Returns how many `Maintain` log entries to propose. Each entry frees one batch of the key
+    /// versions that a compaction has made obsolete.
     ///
     /// Normally returns 1. While obsolete versions remain, adds enough entries to free twice as
     /// many versions as were written since the last call, so that freeing outpaces any write rate.
@@ -101,11 +102,11 @@ impl Core {
         1 + 2 * behind
     }
 
-    /// Returns the store size to compare with the quota. Leaves out up to [`LAG_BYTES`] of old v3
-    /// key versions, because the leader's default compaction may be about to free them.
+    /// Returns the store size to compare with the quota.
     ///
-    /// A history retention setting on the leader turns that compaction off. So if this member is
-    /// the leader and has that setting, returns the full size.
+    /// Up to [`LAG_BYTES`] of old v3 key versions are not counted, because the leader's default
+    /// compaction may be about to free them. A leader with a configured history retention
+    /// (`keeps_history`) skips that compaction, so it counts the full size.
     pub(super) fn count_quota_bytes(&self, store: &Store) -> u64 {
         let is_kept = self.keeps_history && self.leads();
         let allowance = if is_kept { 0 } else { LAG_BYTES };

@@ -29,16 +29,17 @@ const REPORT_AFTER: Duration = Duration::from_secs(5);
 /// The interval between repeated reports that this member's Raft log lacks committed entries.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
-/// The state with which this member detects that its log lacks entries that its peers report as
-/// committed.
+/// The state for detecting that committed entries are missing from this member's Raft log. It
+/// tracks what the peers have reported as committed.
 #[derive(Default)]
 pub(super) struct KnownEntries {
     /// The term and index of the last entry known to be committed.
     ///
-    /// If this member has lost that entry, a heartbeat reveals only the entry's index. The term is
-    /// then taken from the last entry in the local log, and may be too low.
+    /// The term may be too low if this member has lost that entry. The leader's heartbeat reveals
+    /// only the entry's index, so the term of the last local entry is used instead.
     committed: (u64, u64),
-    /// The time until which this member does not vote (see `ABSTENTION_TIMEOUTS`).
+    /// The time until which this member does not vote, after it found a torn WAL record at startup
+    /// (see `ABSTENTION_TIMEOUTS`).
     abstains_until: Duration,
     /// The time of the next error message about missing Raft entries. The message is printed only
     /// while there is no leader.
@@ -182,9 +183,9 @@ impl Core {
     /// acknowledged. If so, resets the leader's record of that follower's progress, so that the
     /// entries are sent again.
     ///
-    /// Returns whether to pass the response on to the raft crate. Returns false only if the
-    /// follower has since acknowledged the rejected entries, because the crate would resend them
-    /// needlessly.
+    /// Returns whether to pass `response` on to the raft crate. Only a stale rejection is dropped:
+    /// one for entries that the follower has since acknowledged. It would make the crate resend
+    /// them needlessly.
     fn check_rejection(&mut self, from: MemberId, response: &RaftMessage) -> bool {
         let is_current = response.reject && response.term == self.term() && self.leads();
 
@@ -224,8 +225,8 @@ enum Rejection {
     Plain,
     /// The follower no longer has entries that it had acknowledged.
     Lost,
-    /// The rejection is stale, because the follower has since acknowledged the entries. It is
-    /// dropped, so that the raft crate does not resend them.
+    /// The follower has since acknowledged the entries that it rejected. The leader drops this
+    /// stale rejection, so that the raft crate does not resend the entries.
     Late,
 }
 

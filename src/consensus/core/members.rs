@@ -26,9 +26,9 @@ const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Number of election timeouts for which a leader tries to transfer leadership when its own removal is requested.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
-/// The number of election timeouts without a leader after which a suspected clone stops itself. A
-/// member is a suspected clone if a voter tells it that another process is running with the same
-/// member ID.
+/// The number of election timeouts for which a member that may be a clone waits for a leader before
+/// it stops itself. A member may be a clone if a voter reports that another process is running with
+/// the same member ID.
 const COPY_TIMEOUTS: u32 = 5;
 
 /// The timestamps that this member uses to decide whether the other members are alive.
@@ -100,8 +100,6 @@ impl PeerActivity {
         heard.or_else(|| self.learners_since.get(&id)).copied()
     }
 
-    /// Resets the leader's timers and its list of silent members, after this member has won an
-    /// election.
     pub(super) fn become_leader(&mut self, now: Duration) {
         self.leads_since = now;
         self.last_removal_check = now;
@@ -122,7 +120,8 @@ impl PeerActivity {
 }
 
 impl Core {
-    /// Runs the leader's part of a tick: promotes learners that have caught up, and removes silent or surplus members.
+    /// On the leader, promotes the learners that have caught up. Also removes members that have
+    /// stopped responding, or that exceed the cluster's `activeSize`. Called on each tick.
     pub(super) fn maintain_members(&mut self, now: Duration) {
         self.peer_activity
             .tick(now, self.settings.election_timeout());
@@ -440,16 +439,16 @@ impl Core {
         self.removed
     }
 
-    /// Returns whether this member must stop because it runs on a copy of another member's data
-    /// directory. Called when member `by` reports that another process is running with this
+    /// Returns whether this member must stop as a duplicate, which runs on a copy of another
+    /// member's data directory. Called when member `by` reports that another process is using this
     /// member's ID.
     ///
     /// The report is trusted only if `by` is a voter, and this member has had no leader for
     /// `COPY_TIMEOUTS` election timeouts.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
-        // Check `raft_status.leader` too, because it can lag behind `self.leader()`. `led_since` is
-        // updated together with `raft_status.leader`, so it shows when the leader was lost only
-        // once that field is `None`.
+        // Require `raft_status.leader` to be `None` too, because `raft_status` can lag behind
+        // `self.leader()`. Until it catches up, its `led_since` does not show when the leader was
+        // lost.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
         let leaderless = now.saturating_sub(self.raft_status.led_since);
         !has_leader

@@ -21,23 +21,22 @@ use crate::consensus::message::{Forwarded, RaftMessage};
 use crate::store::Store;
 
 /// The leader's state for enforcing the full quorum: a majority of all initial voters, including
-/// those that have not joined yet. Raft's own quorum ignores the missing voters, so it can be
-/// smaller.
+/// those that have not joined yet. Raft's own quorum would not prevent split brain, because it
+/// ignores the missing voters, and they could be serving as a second cluster.
 #[derive(Default)]
 pub(super) struct FullQuorum {
     /// Whether the leader must stop serving reads and writes because it cannot reach a majority of
     /// all voters. The count includes the cluster's initial voters that have not joined yet.
     pub(super) is_lost: bool,
-    /// Whether the leader must force a new Raft term, in order to reset each lease to its full TTL.
-    /// This is needed after too few voters were reachable (`is_lost`), because clients could not
-    /// renew their leases during that time.
+    /// Whether the leader must force a new Raft term, which resets every v3 lease to its full TTL.
+    /// Set if leases exist while too few voters are reachable (`is_lost`), because clients cannot
+    /// renew them during that outage.
     needs_new_term: bool,
     /// The voters that have responded to each pending read-index query, keyed by the context bytes
     /// that identify the query.
     responses: BTreeMap<Bytes, BTreeSet<MemberId>>,
-    /// The batches of writes that wait until a majority of all initial voters, joined or not, has
-    /// answered a read-index query. This prevents split brain, because the voters that have not
-    /// joined could be serving as a second cluster.
+    /// The batches of writes that wait until a majority of the cluster's initial voters, joined or
+    /// not, has answered a read-index query.
     ///
     /// The `u64` is the batch's sequence number, and also the ID of its query.
     held: VecDeque<(u64, Vec<Forwarded>)>,
@@ -64,8 +63,8 @@ impl Core {
 
     /// Returns whether this leader may expire keys and leases.
     ///
-    /// Raft's quorum ignores any of the cluster's initial voters that have yet to join, although
-    /// they could be serving as a second cluster. To prevent split brain in that case, the leader
+    /// Some of the cluster's initial voters may not have joined yet, and could be serving as a
+    /// second cluster. Raft's quorum does not count them. So to prevent split brain, the leader
     /// must have heard recently from a majority of all voters, joined or not.
     pub(super) fn may_expire(&self, now: Duration) -> bool {
         let has_responded = |size| {
@@ -136,9 +135,9 @@ impl Core {
         self.reads.add_query(self.settings.member, context);
     }
 
-    /// Queues the writes that `hold_writes` delayed, now that a read-index query has shown that
-    /// enough voters are reachable. `context` is the query's ID, which is also the sequence number
-    /// of the last batch of writes to release.
+    /// Queues the writes that `hold_writes` delayed, now that a read-index query has confirmed that
+    /// a majority of all voters follows this leader. `context` is the query's ID, which encodes the
+    /// sequence number of the last batch to release.
     pub(super) fn release_writes(&mut self, context: &[u8], now: Duration) {
         let last = context.try_into().map_or(0, u64::from_be_bytes);
         let held = &mut self.full_quorum.held;

@@ -96,8 +96,9 @@ pub struct Core {
     outgoing: Vec<Message>,
     /// A snapshot from the leader and its decoded store, held until the next `Ready` installs them.
     received: Option<(SnapshotMeta, Store)>,
-    /// The snapshot being installed: first the number of the raft crate's `Ready` batch that
-    /// contains it, then its Raft index. The snapshot counts as applied once that batch is on disk.
+    /// The snapshot being installed, as `(ready, index)`. `index` is the snapshot's Raft index, and
+    /// `ready` is the number of the raft crate's `Ready` batch that contains the snapshot. The
+    /// snapshot counts as applied once that batch is on disk.
     installing: Option<(u64, u64)>,
     /// The timestamp of the latest in-flight log entry that expires keys or updates the cluster
     /// clock. It keeps the leader from proposing the same expiries again. `None` once that entry is
@@ -107,9 +108,9 @@ pub struct Core {
     /// leases. It is cleared once that entry is applied. Until then, `propose_maintenance` proposes
     /// nothing more.
     maintenance_proposed: Option<ClusterTime>,
-    /// The v3 revision at the time of this leader's last maintenance proposal, or `None` while no
-    /// maintenance is due. Maintenance frees compacted key versions. To keep up with the write
-    /// rate, `count_steps` scales that work by the writes since this revision.
+    /// The v3 revision at this leader's last `Operation::Maintain` proposal, or `None` while no
+    /// such proposal is due. That operation frees compacted key versions. `count_steps` counts the
+    /// writes since this revision, so that the freeing can keep up with them.
     maintained_revision: Option<Revision>,
     /// Whether the operator has configured an auto-compaction retention. If so, the core skips its
     /// default compaction of old v3 versions.

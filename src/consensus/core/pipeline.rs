@@ -13,15 +13,15 @@ const WINDOW_APPENDS: usize = 512;
 /// Maximum bytes of unacknowledged appends to a follower. The raft crate limits only their number.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// The batch size, in Raft entries, from which a heavily loaded leader briefly delays its next
-/// batch. The same clients are likely to write again, so the delay lets the next batch grow as
-/// large as the last one.
+/// The minimum size of a batch of Raft entries after which a heavily loaded leader briefly delays
+/// its next batch. The same clients are likely to write again, so the delay lets their writes share
+/// one batch again.
 const LINGER_ENTRIES: usize = 8;
 
 /// Time for which the next batch may wait for more entries, as a multiple of the commit latency.
 const LINGER_FACTOR: u32 = 3;
 
-/// Lower bound on the time for which a batch may wait for more entries.
+/// Lower bound on the timeout for a batch that is waiting for more entries.
 const LINGER_MIN: Duration = Duration::from_millis(2);
 /// Upper bound on the time for which a batch may wait for more entries.
 const LINGER_MAX: Duration = Duration::from_millis(15);

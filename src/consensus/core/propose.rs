@@ -184,9 +184,9 @@ impl Core {
 
         // Find the next TTL deadline that needs an `Expire`.
         //
-        // This function's previous Raft entry may still be in flight, with the timestamp
-        // `clock_proposed`. If so, look only at later deadlines. Do not wait for that entry to be
-        // applied, because a stalled disk on the leader would then delay later expiries.
+        // If the entry that this function last proposed is still in flight, `clock_proposed` holds
+        // its timestamp. In that case, look only at deadlines after that timestamp. Waiting for the
+        // entry to be applied instead would let a stalled disk on the leader delay those expiries.
         let proposed = self.clock_proposed;
         let (has_deadlines, next, written, zero) = self.applier.with_store(|store| {
             let first = store.next_deadline();

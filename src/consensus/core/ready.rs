@@ -54,8 +54,8 @@ impl Core {
     /// Sends the responses and watch events of the entries just applied. If this is not called, the
     /// next [`Core::work`] sends them.
     ///
-    /// Dispatch Raft messages and WAL writes first, because this call wakes client threads that
-    /// would compete for the CPU.
+    /// Call this after dispatching Raft messages and WAL writes. It wakes the threads that serve
+    /// clients, which would compete with that work for the CPU.
     pub fn deliver(&mut self) {
         self.applier.deliver();
     }

@@ -15,8 +15,9 @@ use crate::wal::SnapshotMeta;
 /// after a snapshot.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 
-/// The minimum ratio of the log's size to the last snapshot's size for a periodic snapshot. Once
-/// the log reaches [`LOG_BYTES_MAX`], a ratio of 1 is enough.
+/// The factor by which the Raft log must be larger than the last snapshot before a periodic
+/// snapshot is taken. Once the log has reached [`LOG_BYTES_MAX`], it only needs to be as large as
+/// that snapshot.
 ///
 /// A higher factor means fewer snapshots, but more log to replay at a restart.
 const LOG_SIZE_FACTOR: u64 = 4;
@@ -76,9 +77,9 @@ pub(crate) struct SnapshotSchedule {
     started: Duration,
     /// The number of consecutive failed snapshots.
     failures: u32,
-    /// Whether the most recent snapshot was triggered by `wanted` or `is_damaged`, rather than by
-    /// the schedule. If such snapshots keep failing, a leader transfers leadership, so that another
-    /// member can supply the followers.
+    /// Whether the most recent snapshot attempt was triggered by `wanted` or `is_damaged`, rather
+    /// than by the schedule. If such attempts keep failing, a leader transfers leadership, so that
+    /// another member can send snapshots to lagging followers.
     is_needed: bool,
     /// Whether to take a snapshot even if the last one is recent. Set when a follower needs a
     /// snapshot, or to free disk space.

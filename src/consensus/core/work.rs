@@ -18,7 +18,8 @@ pub struct Recovered {
     pub is_end_incomplete: bool,
 }
 
-/// Work for the driver, to be carried out in field order. The `messages` may be sent at once, without waiting for the disk.
+/// The work that the Raft event loop must carry out, in the order of the fields. The `messages` may
+/// be sent at once, without waiting for the disk.
 #[derive(Default)]
 pub struct Work {
     /// The messages for other members, such as appends, votes and forwarded writes.

@@ -66,8 +66,8 @@ pub(super) struct Driver<O> {
     pub(super) tick: Duration,
     pub(super) origin: Instant,
     /// The sequence number and enqueue time of each unsynced WAL write, oldest first. Health checks
-    /// and metrics use the age of the oldest write. The limits described at [`WalQueue`] also bound
-    /// this list.
+    /// and metrics use the age of the oldest write. The list needs no size limit, because the
+    /// number of pending writes is already bounded (see [`WalQueue`]).
     pub(super) unsynced: VecDeque<(u64, Duration)>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) slow_applies: LineLimit,
@@ -135,10 +135,9 @@ impl<O: Outbox> Driver<O> {
 
     /// Waits for the next input, and runs any ticks that fall due meanwhile.
     ///
-    /// A leader ticks on time. Other members may tick up to half a tick interval early or late, so
-    /// that one wakeup handles both the tick and the leader's heartbeat. They must not tick later
-    /// than that, because the core takes a long gap between ticks to mean that the process was
-    /// paused.
+    /// A leader ticks on time. Other members may tick early or late, so that one wakeup handles
+    /// both the tick and the leader's heartbeat. The shift is limited to half a tick interval,
+    /// because `Core` would mistake a long gap between ticks for a pause of the process.
     async fn wait(
         &mut self,
         next_tick: &mut Duration,
@@ -177,7 +176,8 @@ impl<O: Outbox> Driver<O> {
             if now + slack >= *next_tick {
                 self.tick(next_tick, now).await;
             }
-            // The fallback is never used: the driver holds a sender, so the channel cannot close.
+            // `input` is never `None`, because the driver holds a sender, which keeps the channel
+            // open.
             return Ok(input.unwrap_or(DriverInput::Stop));
         }
     }

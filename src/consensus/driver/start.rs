@@ -198,6 +198,7 @@ impl Running {
     /// # Errors
     ///
     /// - [`DriverError::Disk`]: the disk failed.
+    /// - [`DriverError::Timer`]: a timer could not be created or armed.
     /// - [`DriverError::Panicked`]: the driver panicked.
     pub async fn ended(&mut self) -> Result<End, DriverError> {
         let ended = (&mut self.ended).await;

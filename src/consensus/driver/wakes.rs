@@ -15,11 +15,12 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// The minimum number of watchers to wake per event-loop iteration. Streams and long polls are
-/// counted separately.
+/// The base number of watchers to wake per event-loop iteration. Streams and long polls are counted
+/// separately.
 ///
-/// The number is multiplied by the duration of the previous iteration in milliseconds. A fixed
-/// number would starve watchers when heavy request traffic makes the iterations long.
+/// If the previous iteration took several milliseconds, this many are woken for each millisecond,
+/// up to `SLICE_MAX`. A fixed number would starve watchers when heavy request traffic makes the
+/// iterations long.
 const SLICE: usize = 16;
 
 /// Maximum number of watchers to wake per event-loop iteration. The limit applies separately to
@@ -153,8 +154,8 @@ impl Wakes {
     }
 }
 
-/// Returns how many watchers to wake in the next batch. `turn` is the duration of the last
-/// event-loop iteration. Streaming watchers and long polls each get a batch of this size.
+/// Returns how many watchers to wake in the next batch. The limit applies separately to streams and
+/// to long polls. `turn` is the duration of the last event-loop iteration.
 fn slice_after(turn: Duration) -> usize {
     let millis = usize::try_from(turn.as_millis()).unwrap_or(usize::MAX);
     SLICE.saturating_mul(millis).clamp(SLICE, SLICE_MAX)

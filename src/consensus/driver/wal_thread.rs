@@ -104,7 +104,8 @@ fn run<D: Disk>(
                 has_maintenance = wal.maintain()?;
                 let left = wal.bytes_left();
                 if std::mem::replace(&mut reported, left) != left {
-                    // Ignore the error: a stopped driver also closes the queue, which ends this loop.
+                    // Ignore a send error, which means that the driver has stopped. The driver then
+                    // closes `queue` too, which ends this loop.
                     let _ = inputs.send(DriverInput::LogSpace(left));
                 }
                 continue;

@@ -20,9 +20,9 @@ const CHANGES_MAX: usize = 64;
 /// The maximum time for which the replacement of one damaged member blocks the replacement of
 /// another.
 ///
-/// To protect the quorum, the leader lets only one damaged member at a time stop to be replaced. A
-/// replacement normally takes only seconds, so after this time the leader assumes that it was
-/// abandoned.
+/// A member must stop in order to be replaced, so the leader protects the quorum by allowing one
+/// replacement at a time. A replacement normally takes only seconds, and counts as abandoned after
+/// this time.
 const STOPPING_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) type ChangeResponder = oneshot::Sender<Result<(), Refusal>>;
@@ -67,7 +67,6 @@ pub(crate) struct Proposal {
 
 /// The leader's next action for its queue of membership changes.
 pub(crate) enum Next {
-    /// Wait, because no change can be proposed now.
     Wait,
     Propose(Box<Proposal>),
     /// Transfer leadership, because the leader is to be removed. The change stays in the queue.
@@ -191,8 +190,9 @@ impl Changes {
         Next::Wait
     }
 
-    /// Returns whether a member other than `id` is presumed to be stopping for replacement: it
-    /// recently got permission to stop, and has not left the cluster yet.
+    /// Returns whether a member other than `id` recently got permission to stop and be replaced,
+    /// and has not left the cluster yet. If so, `id` may not stop, because members are replaced one
+    /// at a time.
     fn is_other_stopping(
         &self,
         id: MemberId,
@@ -271,7 +271,7 @@ impl Changes {
     }
 }
 
-/// Returns whether the cause of `refusal` is that too few members are known to be alive.
+/// Returns whether a membership change was refused because too few members are known to be alive.
 fn depends_on_liveness(refusal: &Refusal) -> bool {
     matches!(
         refusal,

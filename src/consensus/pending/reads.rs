@@ -92,11 +92,11 @@ impl PendingReads {
         });
     }
 
-    /// Queues a read-index query that this leader has received from `follower`. The leader answers
-    /// all queued queries together, once a quorum has next confirmed its leadership.
+    /// Queues a read-index query that this leader has received from `follower`. All queued queries
+    /// are answered together, the next time that a quorum confirms the leader.
     ///
-    /// `follower` can also be the leader's own id: `Core::hold_writes` uses this to delay writes
-    /// until that confirmation.
+    /// `Core::hold_writes` also needs to wait for that confirmation, so it passes the leader's own
+    /// id as `follower`.
     pub(crate) fn add_query(&mut self, follower: MemberId, context: Bytes) {
         self.waiting_followers.insert(follower, context);
     }

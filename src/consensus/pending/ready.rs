@@ -8,7 +8,8 @@ use std::collections::VecDeque;
 
 use crate::consensus::message::Message;
 
-/// The `Ready`s whose writes are not on disk yet, oldest first.
+/// The batches of work from the raft crate (`Ready`s) whose writes are not on disk yet, oldest
+/// first.
 #[derive(Default)]
 pub(crate) struct PendingReadies {
     pending: VecDeque<PendingReady>,

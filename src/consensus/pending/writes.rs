@@ -127,9 +127,8 @@ impl PendingWrites {
 
     /// Refuses the writes that have timed out, and returns how many were refused.
     ///
-    /// A write can still be applied after its timeout. If that is possible and the write has an
-    /// `overdue` channel, only reports the timeout on that channel. The write stays pending, so
-    /// that its sender gets the result later.
+    /// A write stays pending instead if it may still be applied and has an `overdue` channel. Its
+    /// sender is then told of the timeout on that channel, and gets the write's result later.
     pub(crate) fn expire(&mut self, now: Duration, disk: DiskStatus) -> u64 {
         let mut expired = 0;
         let is_refused = |_: &u64, pending: &mut PendingWrite| {

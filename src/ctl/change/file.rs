@@ -33,7 +33,6 @@ pub(super) struct KeysFileFlags {
     no_values: bool,
 }
 
-/// A parsed keys file, with the command-line flags that it was loaded with.
 pub(super) struct LoadedKeys<'a> {
     flags: &'a KeysFileFlags,
     file: KeysFile,
@@ -80,10 +79,11 @@ impl LoadedKeys<'_> {
         session: &Session,
         report: &mut ChangeReport,
     ) -> Result<(PlannedChange, ChangedHooks), Exit> {
-        // Send the `compare` request first, because it retries during a leader election, and gives
-        // the clearest error if the cluster refuses the change. It is not yet known which prefixes
-        // hold hook definitions (`hook_prefixes`), so `compare` is repeated below if the keys file
-        // defines hooks.
+        // Call `compare` before `HookGroups::fetch`, because `compare` retries during a leader
+        // election, and gives the clearest error if the cluster refuses the change.
+        //
+        // This first call lacks `hook_prefixes`, which come from the fetched groups. So it is
+        // repeated below if the keys file defines hooks.
         let mut plan = self
             .compare(session)
             .await
@@ -116,9 +116,9 @@ impl LoadedKeys<'_> {
     }
 
     async fn compare(&self, session: &Session) -> Result<PlannedChange, HistoryError> {
-        // `--debug` logs request and response bodies, which must not reveal secret values. An
-        // earlier apply may have marked the keys as secret, so find that out with a request whose
-        // bodies are hidden. If the keys are not secret, repeat the request with full logging.
+        // `--debug` logs request and response bodies, which must not reveal secret values. So first
+        // send the request without logging its bodies, to learn whether an earlier apply has marked
+        // the keys as secret. If not, repeat the request with full logging.
         if session.prints_bodies() {
             let masked = session.with_secrecy(true);
             let plan = masked.client.diff_keys(&self.wanted).await?;

@@ -191,8 +191,9 @@ impl HookGroups {
 }
 
 impl HookChange<'_> {
-    /// Adds this hook to `changed`, so that templates are checked against its new definition, if
-    /// any, instead of the old one that the hosts report. Fails if the new definition is invalid.
+    /// Records this hook in `changed`, so that the template check ignores the old definition that
+    /// hosts report. The check uses the new definition instead, unless the hook is being deleted.
+    /// Fails if the new definition is invalid.
     fn add_to(
         &self,
         changed: &mut ChangedHooks,

@@ -75,8 +75,8 @@ impl Awaited {
 }
 
 impl ChangeWait<'_> {
-    /// Waits for the change to succeed or fail. If the cluster does not track its outcome, waits
-    /// instead until the hooks have applied the current keys.
+    /// Waits for the change to succeed or fail. If the cluster does not track this change's
+    /// outcome, waits instead until the hooks have applied the current keys.
     pub(super) async fn follow(&mut self, hooks: &AwaitedHooks) -> Result<(), Exit> {
         let mut deadline = WaitDeadline::new(self.limit);
         let followed = self.find_decisive_change(hooks, &mut deadline).await;
@@ -129,11 +129,11 @@ impl ChangeWait<'_> {
     }
 
     /// Waits for the change whose outcome determines the exit status, and returns that change.
-    /// Normally it is the change that this command has made.
+    /// Normally it is this command's own change.
     ///
-    /// The command may have changed nothing, or the cluster may track no outcome for its change. In
-    /// both cases, waits for the changes that were already in progress, and returns the first that
-    /// did not succeed.
+    /// If the command changed nothing, or the cluster tracks no outcome for its change, waits for
+    /// the changes that were already in progress instead. Returns the first of those that did not
+    /// succeed.
     async fn find_decisive_change(
         &mut self,
         hooks: &AwaitedHooks,

@@ -41,9 +41,9 @@ impl UnconfirmedWithdrawal {
             (Some(facts), _) if service.is_settling => facts.waits_for.clone(),
             (Some(_), _) if is_current => return Ok(None),
             (_, None) => return Ok(None),
-            // The announcer's report is stale or comes from an older release, so ask the cluster
-            // instead. The cluster knows whether watching hooks, such as a load balancer's, have
-            // applied the removal of the service's key.
+            // Ask the cluster whether the hooks that watch the service's key, such as a load
+            // balancer's, have applied the key's removal. The announcer's report does not tell,
+            // because it is stale or comes from an older release.
             (_, Some(index)) => {
                 let api = service.api.unwrap_or_default();
                 match client

@@ -182,9 +182,9 @@ impl OperatorDrain<'_> {
                     }
                     cause
                 }
-                // Keep retrying during a cluster outage if the cluster has already told this drain
-                // to wait, in which case `shown` holds the reason. The drain may be waiting for a
-                // member's reboot, and that reboot can itself cause the outage.
+                // Keep retrying during a cluster outage if this drain was already waiting (`shown`
+                // holds the reason). It may be waiting for a member's reboot, which can itself
+                // cause the outage.
                 Err(error) if error.fault() == Fault::Unavailable && !shown.is_empty() => {
                     String::from("the cluster is not available")
                 }
@@ -199,12 +199,12 @@ impl OperatorDrain<'_> {
         }
     }
 
-    /// Reports the withdrawn services that may still get traffic, because a hook such as a load
-    /// balancer's has not confirmed their withdrawal.
+    /// Returns a warning for each withdrawn service that may still get traffic, because a hook such
+    /// as a load balancer's has not confirmed the withdrawal.
     ///
-    /// Without `--force`, fails if such a service is healthy and has another instance. All other
-    /// cases yield a warning. A last instance is no error, because a load balancer may refuse to
-    /// drop its last backend.
+    /// Without `--force`, fails instead if the service is healthy and has another instance. A
+    /// service's last instance causes only a warning, because a load balancer may refuse to drop
+    /// its last backend.
     fn check_followers(&self, remainder: &DrainRemainder) -> Result<Vec<String>, Exit> {
         let mut warnings = Vec::new();
         let name = self.name;
@@ -229,9 +229,9 @@ fn describe_harm(blocker: &ListedBlocker) -> String {
     }
 }
 
-/// Extends the success message `done` with the keys and locks that the drained host still holds.
-/// Returns the message as an error if the host is up, judging by its status reports, but still
-/// announces a service.
+/// Appends the keys and locks that the drained host still holds to the success message `done`.
+/// Returns the message as an error if the host still announces a service and is still sending
+/// status reports.
 fn describe_remainder(done: String, remainder: &DrainRemainder) -> Result<String, Exit> {
     if remainder.keys.is_empty() && remainder.others.is_empty() {
         return Ok(done);

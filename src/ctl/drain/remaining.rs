@@ -62,11 +62,11 @@ enum KeyState {
 pub(super) struct WithdrawalWatch<'a> {
     client: &'a Client,
     name: &'a str,
-    /// The paths in which the next poll looks for the host's service and lock keys. This search
-    /// finds keys that are missing from the host's status report.
+    /// The paths in which the next poll looks for the host's service and lock keys, in case the
+    /// host's status report omits some.
     ///
-    /// `None` before the first poll, which searches whole directories. Afterwards, holds only the
-    /// keys that the last poll found.
+    /// `None` before the first poll, which searches all of `list_directories`. Each later poll
+    /// rechecks only the keys that the previous poll found.
     search_paths: Option<BTreeSet<String>>,
     /// The longest stop delay of the host's services: the time that load balancers get to notice
     /// that a service's key is gone.

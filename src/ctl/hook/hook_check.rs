@@ -264,9 +264,8 @@ fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) -> Resu
     })
 }
 
-/// Warns about each hook that seems to look for its keys in the wrong place. If a hook finds no
-/// keys, searches for them in the other keyspace (v2 or v3), and under the watched key with its
-/// leading slash added or removed.
+/// Warns about each hook that finds no keys although similar keys exist. A similar key is in the
+/// other keyspace (v2 or v3), or differs by a leading slash.
 ///
 /// Prints nothing if the cluster is unreachable.
 fn warn_of_keys_elsewhere(
@@ -291,7 +290,8 @@ fn warn_of_keys_elsewhere(
     })
 }
 
-/// Opens a session. Fetches the member list only for v2 hooks, because upstream etcd may not serve that list.
+/// Opens a session, and fetches the member list only if some hook uses v2. If all hooks use v3, the
+/// server may be an upstream etcd that does not serve that list.
 async fn open(global: &GlobalOptions, plans: &[StatePlan]) -> Result<Session, Exit> {
     if plans.iter().any(|plan| plan.subject.api == Api::V2) {
         return Session::open(global).await;

@@ -13,7 +13,7 @@ use crate::ctl::session::{self, Session};
 use crate::ctl::{Exit, GlobalOptions};
 use crate::yaml::report::escape_controls;
 
-/// The behaviour if no member can be reached at start.
+/// The action to take if no member is reachable when `etcdctl` starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectRetry {
     /// Exit with the connection error.
@@ -65,7 +65,8 @@ async fn connect(
     let connecting = async {
         let session = Session::new(global);
         if !uses_v2 {
-            // Defer member discovery to the v3 watch, because upstream etcd may not serve the v2 member list.
+            // Do not fetch the member list now, because that needs the v2 API, which upstream etcd
+            // may not serve. The hook's v3 watch fetches the list later.
             if global.sync && !global.members.iter().all(Address::is_socket) {
                 session.client.sync_later();
             }

@@ -61,7 +61,8 @@ pub(super) fn run(
     let seconds = matches.get_one("wait").copied().unwrap_or(WAIT_SECONDS);
     let deadline = Instant::now() + Duration::from_secs(seconds.min(WAIT_SECONDS_MAX));
 
-    // Skip member discovery, so that the command succeeds without a cluster if the files are already in place.
+    // Do not fetch the member list at startup. The command must succeed while the cluster is
+    // unreachable, if the hooks' files are already in place.
     let needs_members = false;
     serve(
         global,

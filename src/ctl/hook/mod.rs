@@ -274,7 +274,6 @@ fn given_names<'a>(
     }
 }
 
-/// Returns the hook names on the command line, or all hook names if none was given.
 fn names_or_all(hooks: &HookDirectory, matches: &ArgMatches) -> Result<Vec<String>, Exit> {
     let names = given_names(hooks, matches)?;
     if names.is_empty() {
@@ -367,8 +366,8 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
         ConnectRetry::UntilReached,
         async |client, shutdown| {
             // Read hook definitions only through endpoints that prove the server's identity, so
-            // that nobody can serve forged hooks. If there is no such endpoint, pass the ordinary
-            // `client`. Reading definitions is then refused with an explanation.
+            // that nobody can serve forged hooks. The fallback to the unverified `client` is safe,
+            // because an attempt to read definitions through it is refused with an explanation.
             let verified = key_hooks::to_verified_client(global, &client)
                 .unwrap_or_else(|| Arc::clone(&client));
             let ended = run_hooks(set, loaded, client, verified, shutdown, print_line).await;

@@ -177,11 +177,11 @@ fn warn_of_removal(used: &TemplateUse, changes: &[KeyChange<'_>]) {
     }
 }
 
-/// Guesses the settings of the hook that uses the template key `used`, so that the template can be
-/// checked even if no host has reported those settings.
+/// Guesses the settings of the hook whose template is stored in `used.key`, so that the template
+/// can be checked even if no host has reported those settings.
 ///
-/// The hook is assumed to watch whichever prefix in `wanted` contains that key. Returns `None` if
-/// no prefix contains it.
+/// The hook is assumed to watch the prefix in `wanted` that contains `used.key`. Returns `None` if
+/// there is no such prefix.
 fn guess_hook(used: &TemplateUse, wanted: &WantedKeys) -> Option<RenderingHook> {
     let prefix = wanted
         .prefixes

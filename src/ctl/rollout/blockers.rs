@@ -85,7 +85,8 @@ impl Waiters<'_> {
         self.obstacle.host() == Some(host)
     }
 
-    /// Returns whether the coordinator has found that these hosts stay blocked even after all pending turns finish.
+    /// Returns whether the coordinator has found that `self.hosts` will still be blocked after all
+    /// pending turns have finished.
     pub(crate) fn is_stuck(&self) -> bool {
         self.blocker.is_some_and(|blocker| blocker.is_stuck)
     }
@@ -127,10 +128,11 @@ impl Waiters<'_> {
             return blocker.advice();
         }
 
-        // The cluster has sent no `blocker` with advice, as is the case below cluster version 6.
-        // Suggest `rollout release`, which continues without the blocking host, but only if that
-        // host has stopped reporting, is broken or is drained. Releasing a host in the middle of
-        // its turn would take two hosts out of service at once.
+        // Below cluster version 6, the cluster sends no advice, so choose it here.
+        //
+        // `rollout release` continues without the blocking host. Suggest it only if that host has
+        // stopped reporting, is broken or is drained. Releasing a host in the middle of its turn
+        // would take two hosts out of service at once.
         let awaited = self.obstacle.host()?;
         if !silent.has(awaited) && !self.may_need_operator() {
             return None;

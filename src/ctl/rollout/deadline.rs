@@ -17,16 +17,19 @@ use crate::fleet::rollout::{HookResult, HookStage, Overview, Phase};
 /// The limit does not apply while a reachable host is applying a change.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
 
-/// How long `etcdctl` waits without seeing progress while a turn is held by a hook that has no
-/// status report, and so may be dead. Applies only without `--timeout`.
+/// How long `etcdctl` waits without seeing progress in either of these cases, unless `--timeout` is
+/// set:
+///
+/// - The hook that holds a turn has no status report, and so may be dead.
+/// - The leader is waiting for a hook's service to become healthy.
 ///
 /// The limit exceeds the sum of a turn's default timeouts, so that a slow hook is not mistaken for
 /// a dead hook.
 const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// The remaining time at which `etcdctl` starts trying to extend its deadline for a rollout. An
-/// extension needs a poll that shows a hook still at work, so starting early allows for a short
-/// cluster outage.
+/// How long before its deadline `etcdctl` starts trying to extend the wait for a rollout. It
+/// extends the wait only if a poll shows a hook still at work. Starting early leaves time to retry
+/// that poll during a short cluster outage.
 const EXTENSION: Duration = Duration::from_secs(60);
 
 /// The maximum time for one poll request, after which it is retried at another member.

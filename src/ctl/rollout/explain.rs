@@ -108,7 +108,6 @@ pub(crate) fn summarize_halt(group: &Group, halt: &ListedHalt) -> String {
     ))
 }
 
-/// Returns the detail lines for a halted rollout: the cause, followed by the suggested remedies.
 pub(crate) async fn detail_halt(
     session: &Session,
     rollout: &ListedRollout,

@@ -77,11 +77,9 @@ impl FollowedChange {
     /// cases:
     ///
     /// - The leader lists no hooks for the change yet.
-    /// - A host was asked to reread its keys, and has not confirmed doing so. Drained hosts are
-    ///   ignored.
+    /// - An undrained host was asked to reread its keys, and has not confirmed doing so.
     ///
-    /// The caller then keeps waiting until `CONFIRMATION_MIN` has passed, even with a shorter
-    /// `--timeout`.
+    /// While this returns true, the caller extends a short `--timeout` to `CONFIRMATION_MIN`.
     pub(super) fn awaits_confirmation(&self) -> bool {
         let is_unconfirmed = |rollout: &ListedRollout| {
             rollout
@@ -107,9 +105,10 @@ impl FollowedChange {
             return steps;
         }
 
-        // Show a halted hook as "waiting", because the halt may be left over from an earlier
-        // change, and the current change may still end it. A failure may be left over too, so show
-        // a failed hook as "waiting" until two consecutive polls report the same failure.
+        // Avoid showing problems that may be left over from an earlier change:
+        //
+        // - Show a halted hook as "waiting", because the current change may still end the halt.
+        // - Show a failed hook as "waiting" until two consecutive polls report the same failure.
         for (step, hook) in steps.iter_mut().zip(&self.progress.hooks) {
             let is_new_failure = hook.stage.is_failure() && !previous.contains(hook);
             if is_new_failure || step.state == name_stage(HookStage::Halted) {
@@ -188,7 +187,8 @@ impl FollowedChange {
         })
     }
 
-    /// Explains why the change has not succeeded.
+    /// Returns a multi-line message that says why the change has not succeeded. Also suggests
+    /// remedies if the change is still in effect.
     pub(crate) async fn explain(&self, session: &Session, deadline: &WaitDeadline) -> String {
         let mut lines = vec![self.summarize(deadline)];
         lines.extend(self.describe_causes(session).await);
@@ -269,7 +269,8 @@ impl FollowedChange {
         }
     }
 
-    /// Builds a hook's status line, refined with the host's phase and wait reason if the hook is part of a rollout.
+    /// Builds a hook's status line. If the hook has failed or is waiting in a rollout, shows the
+    /// host's rollout phase and any reason for the wait.
     fn to_step<'a>(&'a self, hook: &'a HookResult) -> HookLine<'a> {
         let mut step = HookLine::new(hook);
         if self.is_superseded() && hook.stage == HookStage::Applied {
@@ -335,10 +336,10 @@ impl FollowedChange {
             is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
         };
 
-        // Choose `min_index`, the lowest store index of a failure whose details are shown. Normally
-        // use 0, because a hook may have been failing since before this change. If this change is a
-        // suspected cause or was superseded, use its own index, to leave out failures that predate
-        // it.
+        // Show the details of failures from store index `min_index` on. Normally show all failures,
+        // because a hook may have been failing since before this change. Leave out those earlier
+        // failures if this change is itself suspected of causing a failure, or if a later change
+        // has superseded it.
         let mut min_index = 0;
         if self.is_suspect() || self.is_superseded() {
             min_index = read_change(session, self.id)

@@ -9,8 +9,8 @@ use crate::ctl::session::Session;
 use crate::fleet::rollout::advice::format_host_command;
 use crate::fleet::rollout::{Group, HookResult, HookStage, ListedHost, ListedRollout, Overview};
 
-/// The maximum number of failed hooks whose output is printed. A few are enough, because without
-/// `rollout` all hosts usually fail in the same way.
+/// The maximum number of failed hooks whose output is printed. A hook without a `rollout` setting
+/// can fail on all hosts at once, but usually in the same way, so a few examples are enough.
 pub(super) const DETAILED_FAILURES_MAX: usize = 3;
 
 /// The status line for one hook on one host, as printed by commands such as `rollout wait`.
@@ -53,7 +53,6 @@ impl<'a> HookLine<'a> {
         ))
     }
 
-    /// Formats the complete line for stdout, including the hook's label and the newline.
     pub(super) fn format(&self, overview: &Overview) -> String {
         format!(
             "{}{}\n",

@@ -193,7 +193,8 @@ impl WaitReport {
         })
     }
 
-    /// Returns whether every hook was skipped, in which case no host has confirmed that the keys work.
+    /// Returns whether every hook was left out of the wait, for example because its host is
+    /// drained. If so, no host has confirmed that the keys work.
     pub(crate) fn has_skipped_all(&self) -> bool {
         let hooks = &self.targets.hooks;
         !hooks.is_empty() && hooks.iter().all(|hook| hook.stage.is_left_out())
@@ -206,7 +207,7 @@ impl WaitReport {
         }
     }
 
-    /// Prints the result of `rollout wait`.
+    /// Prints the result of `rollout wait`. Returns an error if the wait has failed.
     pub(super) fn print(&self, output: Output) -> Result<(), Exit> {
         if self.failure.is_some() {
             // Ignore print errors. Returning a broken-pipe error would make etcdctl exit with

@@ -16,8 +16,9 @@ use crate::host::stderr;
 pub(super) struct WaitProgress {
     /// The last printed state, by hook and host name.
     printed: BTreeMap<(Group, String), &'static str>,
-    /// All host states and wait reasons seen so far. Only a new entry counts as progress, so that a host that keeps retrying
-    /// cannot extend the deadline forever.
+    /// All host states and wait reasons seen so far. Progress extends the wait's default deadline,
+    /// so only a new entry counts as progress. A host that keeps retrying could otherwise prolong
+    /// the wait forever.
     seen: BTreeSet<(Group, String)>,
     /// The warnings about stuck hosts from the last poll, kept to avoid repeating them.
     stuck: BTreeSet<String>,

@@ -11,7 +11,7 @@ use crate::ctl::terminal::table;
 use crate::fleet::rollout::advice::{format_host_command, format_unpause};
 use crate::fleet::rollout::{ListedHost, ListedRollout, Overview};
 
-/// Prints the rollouts, the reboots that wait, and the instances that are not healthy.
+/// Prints the rollouts, the queued reboots, and the unhealthy service instances.
 pub(super) async fn run(session: &Session, overview: &Overview) -> Result<(), Exit> {
     let silent = SilentHosts::read(session, &overview.rollouts).await;
     let mut parts = Vec::new();

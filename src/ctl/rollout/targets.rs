@@ -35,11 +35,11 @@ pub(super) struct WaitTargets {
     /// The version that hosts must apply, for each set of watched keys: a store index, and the
     /// digest of the values at that index.
     states: BTreeMap<Vec<Subject>, (u64, String)>,
-    /// The index of the last recorded change to each set of watched keys. A host that has applied
-    /// this index counts as up to date.
+    /// The index of the last recorded change to each set of watched keys.
     ///
-    /// This test is the last resort. It is used if the host's release is too old to confirm that it
-    /// is up to date, and the user may not see the digest of the host's keys either.
+    /// It serves as a fallback for hosts whose release is too old to confirm that they are up to
+    /// date. If the user also lacks permission to see the digest of such a host's keys, the host
+    /// counts as up to date once it has applied this index.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
     /// The progress of each awaited hook, as reported by the cluster. Empty below cluster version
@@ -60,11 +60,10 @@ struct RolloutProbe {
 ///
 /// - `index` is the store index of the keys that the host had read.
 /// - `applied_index` is the store index that the host had applied when it confirmed.
-/// - `has_applied` becomes true once the host has applied the keys at `index`. `etcdctl` waits for
-///   this.
+/// - `has_applied` becomes true once the host has applied the keys at `index`.
 ///
-/// The confirmation is kept across polls, because by the next poll the host may be applying a later
-/// change.
+/// The first confirmation is kept across polls, so that `etcdctl` waits only for `index`, even if
+/// the host moves on to later changes.
 struct HostConfirmation {
     index: u64,
     applied_index: Option<u64>,
@@ -104,16 +103,15 @@ impl WaitTargets {
         Ok(())
     }
 
-    /// Looks up the index of the last change to each host's keys in the change history. A host that
-    /// has applied this index counts as up to date. Works only for keys that the history tracks.
-    /// Call this after [`WaitTargets::read`].
+    /// Looks up in the change history the index at which each host's watched keys last changed. A
+    /// host that has applied this index counts as up to date. Works only for keys that the history
+    /// tracks. Call this after [`WaitTargets::read`].
     ///
-    /// The lookup is a fallback, for hosts that cannot be checked in either of the usual ways:
+    /// This test is a fallback, for a host on which both usual tests are unavailable:
     ///
-    /// - By asking the host to confirm that it is up to date. Old releases cannot do that
-    ///   (`lacks_rule`).
-    /// - By comparing the digest of the host's keys (`host.state`). The digest may be hidden from
-    ///   the user.
+    /// - The host's release is too old to confirm that it is up to date (`lacks_rule`).
+    /// - The digest of the host's keys (`host.state`) is hidden from the user, so it cannot be
+    ///   compared.
     pub(super) async fn read_changes(&mut self, session: &Session, overview: &Overview) {
         for rollout in &overview.rollouts {
             for host in &rollout.hosts {
@@ -139,8 +137,9 @@ impl WaitTargets {
         }
     }
 
-    /// Lists the rollouts in which this command has yet to ask the hosts whether they are up to
-    /// date. Returns an empty list below cluster version 5, which does not support that request.
+    /// Lists the rollouts whose hosts have yet to be asked whether they are up to date. That
+    /// request needs cluster version 5 (`has_shared_queue`), so the list is empty below that
+    /// version.
     pub(super) fn list_unprobed(&self, overview: &Overview) -> Vec<Group> {
         let groups = overview.rollouts.iter().map(|rollout| &rollout.group);
         let is_due =
@@ -158,10 +157,10 @@ impl WaitTargets {
                 hosts: BTreeMap::new(),
             });
 
-            // Forget this command's earlier probe (`old`) if a restore from backup has lost it, so
-            // that the next poll sends a new one. A probe is a numbered request for hosts to
-            // confirm that they are up to date. It is lost if its number exceeds the cluster's
-            // latest (`rollout.probe`).
+            // A probe is a numbered request for hosts to confirm that they are up to date. If this
+            // command's earlier probe (`old`) has a higher number than the cluster's latest, a
+            // restore from backup has lost it. Discard `old` in that case, so that the next poll
+            // sends a new probe.
             let old = known.remove(&rollout.group);
             let Some(mut probe) = new.or(old.filter(|old| old.number <= rollout.probe)) else {
                 continue;
@@ -205,8 +204,8 @@ impl WaitTargets {
             .iter()
             .any(|hook| hook.stage == HookStage::Applied);
 
-        // Stop waiting for hosts that no longer report, but only once at least one host has applied
-        // the keys successfully.
+        // Once any host has applied the keys successfully, stop waiting for the hosts that no
+        // longer report.
         self.left_out.clear();
         if (has_passed_in_rollout || has_passed_elsewhere) && !self.lacks_reports {
             let silent = self
@@ -277,9 +276,9 @@ impl WaitTargets {
             return is_final && is_settled(host) && self.has_applied(rollout, host);
         }
 
-        // The rollout has skipped this host after a failure (`set_aside`). Do not count the host as
-        // left behind if it has since been queued for another attempt. That needs its own check,
-        // because queueing does not clear `set_aside`.
+        // The rollout has skipped this host after a failure (`set_aside`). Return false if the host
+        // has since been queued for another attempt. Check `waits_for` to find out, because
+        // `set_aside` stays set while the host is queued.
         let is_queued = host.waits_for.is_some() && !awaits_retry(host);
         let has_failed_earlier = self
             .find_state(rollout, host)
@@ -378,9 +377,10 @@ impl WaitTargets {
             return Ok(None);
         };
 
-        // `host` does not report the digest of the values that this command waits for. Reread the
-        // keys to check that they have really changed. The digest can also differ because the host
-        // watches other keys, or be hidden from this user.
+        // `host` does not report the expected digest, which suggests that the awaited values were
+        // overwritten. Reread the keys to confirm this, because there are two other explanations:
+        // the host may watch different keys, or this user may lack permission to see the host's
+        // digest.
         let (_, current_digest) = read_keys(client, &self.list_subjects(rollout, host)).await?;
         let has_changed = self
             .find_state(rollout, host)
@@ -450,8 +450,8 @@ impl WaitTargets {
             .filter(|key| **key != group.key && !host.lacks_rule);
         let mut keys = Vec::from_iter([&group.key].into_iter().chain(others));
 
-        // Detect the missing permission by an empty `host.state`. The cluster hides that digest
-        // from a user who may not read all of the keys.
+        // Check whether the user lacks read permission for some of the hook's keys. If so, the
+        // cluster has blanked `host.state`, the digest of those keys.
         let is_digest_hidden = rollout.hosts.iter().any(|host| host.state.is_empty());
         if is_digest_hidden {
             let mut parts = Vec::new();
@@ -484,7 +484,8 @@ fn is_settled(host: &ListedHost) -> bool {
     host.phase == Phase::Applied && !host.has_turn && host.waits_for.is_none()
 }
 
-/// Returns whether the rollout halted because a service on this host went down. The halt stays even if the service recovers.
+/// Returns whether the rollout halted because a service on `host` went down, even if that service
+/// has since recovered.
 pub(super) fn has_halted_by_loss(rollout: &ListedRollout, host: &ListedHost) -> bool {
     rollout.halt.as_ref().is_some_and(|halt| {
         halt.host == host.name

@@ -35,8 +35,8 @@ pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 /// because the host may be down.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
 
-/// The extra time to wait when a rollout has skipped a failed host. The host may be about to retry,
-/// and the cluster does not report whether it will.
+/// The extra time that `etcdctl` waits before it reports a failed host that a rollout has skipped.
+/// The host may be about to retry, and the cluster does not say whether it will.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
 /// How long a hook may be unable to start a change before it counts as failed. This gives the hook

@@ -13,8 +13,8 @@ use crate::keys_file::{KeysFile, list_parents};
 /// The result of loading each hook, by hook name.
 pub(super) type Hooks = BTreeMap<String, Result<CheckoutHook, CheckoutError>>;
 
-/// The keys and values from all given files, which have the format of `etcdctl apply`. If several
-/// files set a key, the last file wins.
+/// The merged content of the given keys files, which have the format that `etcdctl apply` reads. If
+/// several files set a key, the last file wins.
 #[derive(Default)]
 pub(super) struct SiteKeys(BTreeMap<(Api, String), SiteValue>);
 
@@ -120,7 +120,7 @@ impl SiteKeys {
             .map(|((_, key), _)| key.as_str())
     }
 
-    /// Parses each key below these prefixes as a hook, except hidden v2 keys.
+    /// Parses the value of each key below `prefixes` as a hook definition. Skips hidden v2 keys.
     pub(super) fn read_hooks(&self, prefixes: &[String]) -> Result<Hooks, Exit> {
         let mut hooks = Hooks::new();
         for prefix in prefixes {

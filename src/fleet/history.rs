@@ -21,7 +21,7 @@ pub(crate) const CLAIM_HEADER: &str = "x-oxetcd-claim";
 /// The maximum number of keys in one file for `etcdctl apply`.
 pub(crate) const APPLY_KEYS_MAX: usize = 20_000;
 
-/// The maximum total size of the full key names and values in one applied file.
+/// The maximum total size of the full key paths and the values in one file for `etcdctl apply`.
 pub(crate) const APPLY_BYTES_MAX: usize = 4 << 20;
 
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4096;
@@ -81,7 +81,7 @@ pub(crate) struct KeyDiff {
     pub(crate) other_file: Option<String>,
 }
 
-/// The difference between the store and [`WantedKeys`].
+/// The changes that `etcdctl apply` would make, found by comparing the store with [`WantedKeys`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct PlannedChange {
@@ -106,8 +106,8 @@ pub(crate) struct PlannedChange {
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 pub(crate) struct ApplyRequest {
     pub(crate) wanted: WantedKeys,
-    /// The [`PlannedChange::state`] digest from an earlier diff. If set, the request is refused if
-    /// the keys have changed since that diff.
+    /// A digest of the keys as an earlier diff saw them ([`PlannedChange::state`]). If it is set
+    /// and the keys have changed since, the request is refused.
     pub(crate) expect: Option<String>,
     #[serde(default)]
     pub(crate) message: String,
@@ -123,8 +123,8 @@ pub(crate) struct ApplyRequest {
 
 impl KeyDiff {
     /// Returns whether this diff rewrites a key with its current value, and involves no TTL or
-    /// lease. Such a write only records that the value has an authenticated author, which hosts
-    /// require for hook definitions.
+    /// lease. The purpose of such a write is to give the value an authenticated author. Hosts run a
+    /// hook that is defined in a key only if it has such an author.
     pub(crate) fn is_rewrite(&self) -> bool {
         self.after.is_some()
             && self.before == self.after

@@ -29,7 +29,6 @@ pub(crate) struct HookKeys {
     pub(crate) keys: Vec<HookKey>,
 }
 
-/// A key whose value is a hook definition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HookKey {
     pub(crate) key: String,

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Api;
 
-/// The name under which host reports and change outcomes list the loader that reads hook
-/// definitions from keys. They list the loader as if it were a hook.
+/// The name of the loader that reads hook definitions from keys. Host reports and change outcomes
+/// list the loader under this name, as if it were a hook.
 pub(crate) const SOURCE_NAME: &str = "hooks-from";
 
 /// A host's report on loading hooks from cluster keys (the `hooks-from` setting).

@@ -31,9 +31,9 @@ pub(crate) struct RenewalResults {
     /// The index of each key after its renewal, in request order, or `None` if the key was not
     /// renewed.
     pub(crate) indices: Vec<Option<u64>>,
-    /// The revision of the rollout and drain records at which any host's drain last changed. If no
-    /// key was renewed, it may be stale, because the member may have responded from its local state
-    /// without a Raft write.
+    /// The revision of the rollout and drain records at which any host's drain last changed. This
+    /// revision may be stale if no key was renewed, because the member may then have responded
+    /// without going through Raft.
     pub(crate) drains: u64,
 }
 

@@ -11,8 +11,8 @@ use super::{NAME_BYTES_MAX, clean};
 use crate::api::Api;
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The maximum number of watched keys that a report lists for one follower. A follower is a hook
-/// that watches service announcements, such as a load balancer's hook.
+/// The maximum number of watched keys that a report lists for a hook that follows service
+/// announcements, such as a load balancer's hook.
 const FOLLOWED_KEYS_MAX: usize = 64;
 
 /// The settings and the current state of an announcer, as included in its host's report.

@@ -68,8 +68,9 @@ impl HookSource {
 }
 
 impl Item {
-    /// Describes the faults of this unhealthy hook, service or other status entry. The `hooks-from`
-    /// entry has one fault for each rejected hook definition.
+    /// Describes the faults of this unhealthy hook, service or other status entry. Most entries
+    /// have one fault. The `hooks-from` entry, which reports on loading hooks from keys, can have
+    /// one for each rejected definition.
     pub(super) fn list_faults(&self) -> Vec<(Level, String)> {
         match &self.hooks_from {
             Some(source) if self.state == INCOMPLETE => source.list_rejections().collect(),

@@ -98,12 +98,12 @@ impl Sightings {
         }
     }
 
-    /// Returns whether the daemon process `id` can be presumed to have exited. A second daemon,
-    /// which has run for `uptime`, uses the same name `host`.
+    /// Returns whether the daemon process `id` can be presumed to have exited. Called when a second
+    /// daemon, which has run for `uptime`, uses the same name `host`.
     ///
-    /// Process `id` must have been silent for at least [`SILENCE`]. If this member has heard from
-    /// it before, the silence must also last about `uptime` or longer. Two daemons that ran at the
-    /// same time indicate a cloned host, not a restart.
+    /// Process `id` must have been silent for at least [`SILENCE`]. The result is also false if
+    /// this member heard from it more than `LATENCY` after the second daemon started. Such an
+    /// overlap indicates a cloned host, not a restart.
     pub(crate) fn has_ended(
         &mut self,
         host: &str,

@@ -3,7 +3,8 @@
 use super::{DETAIL_BYTES_MAX, ITEMS_BYTES_MAX, Item, Items, Level, Notices, to_json};
 
 impl Items {
-    /// Truncates each text to one short line. If the report is still too large, drops items, starting with healthy ones.
+    /// Truncates each item's text fields to one short line. If the report is still too large, drops
+    /// optional details and then whole items, starting with healthy ones.
     pub(crate) fn bound(&mut self) {
         self.bound_with(DETAIL_BYTES_MAX);
     }

@@ -36,10 +36,12 @@ impl Statuses {
         let has_name = |list: &[Item], old: &Item| list.iter().any(|item| item.name == old.name);
         self.0.remove(&push.source);
         self.0.retain(|_, (expiry, old)| {
-            // `old` holds the statuses that another process pushed earlier. If `new` has a status
-            // for the same hook, drop the old status at once. If `new` has a status for the same
-            // service, keep the old status until it expires, because two announcers of one key may
-            // run at the same time.
+            // `old` holds the statuses that another process pushed earlier. Drop those that `new`
+            // replaces:
+            //
+            // - Drop a hook's old status at once.
+            // - Drop a service's old status only once it has expired, because two announcers of one
+            //   key may run at the same time.
             old.hooks.retain(|old| !has_name(&new.hooks, old));
             if *expiry <= now {
                 old.services

@@ -42,8 +42,8 @@ pub(crate) const FLEET_PATH: &str = "/v2/fleet";
 /// The endpoint that lists the keys that hooks use as templates.
 pub(crate) const TEMPLATES_PATH: &str = "/v2/fleet/templates";
 
-/// The endpoint at which an announcer waits until the hooks that watch its key have applied a
-/// change.
+/// The endpoint at which an announcer waits until hooks, such as a load balancer's, have applied
+/// the write or removal of its key.
 pub(crate) const FOLLOWERS_PATH: &str = "/v2/fleet/followers";
 
 /// The endpoint that lists the last failure of each hook of a host.
@@ -78,7 +78,6 @@ pub(crate) const NOT_RUNNING: &str = "not running";
 /// The state of a hook whose process has ended without a clean stop.
 pub(crate) const DEAD: &str = "dead";
 
-/// The state of a hook that has nothing to do.
 pub(crate) const UP_TO_DATE: &str = "up to date";
 
 /// The state shown for a hook, service or other report entry if its process or host has not
@@ -94,7 +93,8 @@ const NAME_BYTES_MAX: usize = 253;
 /// The maximum length of a free-form text in a host report, such as a warning or a failure reason.
 const DETAIL_BYTES_MAX: usize = 400;
 
-/// The maximum number of refused hosts in a report. At the limit, the oldest refusal is evicted.
+/// The maximum number of hosts that a member lists in its status report as having been refused
+/// admission. At the limit, the oldest refusal is evicted.
 const REFUSED_MAX: usize = 16;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -235,7 +235,7 @@ pub(crate) struct Report {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) instance: Option<u64>,
     /// The digest of the host's machine id, used to find out which host holds the reboot lock.
-    /// locksmith (CoreOS's reboot manager) records only the holder's machine id, and not its name.
+    /// locksmith (CoreOS's reboot manager) identifies a holder only by machine id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) machine: Option<u64>,
     /// Whether the daemon started so recently that some local hooks and announcers may not have
@@ -400,8 +400,8 @@ impl Items {
     /// reported yet. Copies the missing items, except locks, from the `earlier` report, and marks
     /// their state as unknown.
     ///
-    /// Leaves only the copied items in `earlier`. Once an item has reported, later calls therefore
-    /// cannot bring back its old entry.
+    /// Removes the items that have reported from `earlier`, so that later calls cannot bring back
+    /// their old entries.
     fn inherit(&mut self, earlier: &mut Self) {
         // Do not copy locks from the earlier report, because they may have been released since.
         earlier.locks.clear();

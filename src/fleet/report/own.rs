@@ -100,13 +100,15 @@ impl Reporter {
         self.state().listeners.push(Box::new(listener));
     }
 
-    /// Records that this member has refused the report of another host.
+    /// Records why this member has refused another host's status report. The reason is shown in
+    /// this member's own report, because the refused host may not be listed at all.
     pub(crate) fn record_refusal(&self, reason: String) {
         self.state().refusal = Some((Instant::now(), reason));
     }
 
-    /// Records that this member has refused to admit a host, for display in the member's report. If
-    /// `host` is `None`, clears the entry for `id`.
+    /// Records that this member has refused to admit a host, for display in the member's report.
+    /// `id` identifies the host, because names need not be unique. If `host` is `None`, clears the
+    /// refusal.
     pub(crate) fn set_refused(&self, id: u64, host: Option<RefusedHost>) {
         let refused = &mut self.state().refused;
         refused.remove(&id);

@@ -61,8 +61,9 @@ pub(super) struct Entry {
     pub(super) report: Option<(u64, Arc<Report>)>,
     /// Whether the sender authenticated as the host that the report describes.
     ///
-    /// `None` if the report was relayed by a member older than 0.4.0. That member may have dropped
-    /// fields that it does not know, so the report is fetched again even if its digest matches.
+    /// `None` if the report was relayed by a member older than 0.4.0. Such a member may drop
+    /// unknown fields, so the stored copy may be incomplete. The report is then fetched again, even
+    /// if its digest is unchanged.
     is_proven: Option<bool>,
     bytes: usize,
 }
@@ -108,7 +109,8 @@ impl Table {
         is_known
     }
 
-    /// Stores a report received directly from its host. The sending daemon's `uptime` is used to detect cloned hosts.
+    /// Stores a report received directly from its host. Uses the sending daemon's `uptime` to
+    /// detect whether two daemons are running under the same host name.
     pub(crate) fn store(
         &mut self,
         digest: u64,

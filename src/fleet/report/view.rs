@@ -195,7 +195,8 @@ impl Presence {
 }
 
 impl Check {
-    /// The checks that are exported as metrics. `Enrolment` is omitted, because it only produces warnings.
+    /// The checks for which the number of failing hosts is exported as a metric. `Enrolment` is
+    /// omitted, because it only produces warnings.
     pub(crate) const ALL: [Self; 9] = [
         Self::Silent,
         Self::Hook,
@@ -437,7 +438,8 @@ impl Host {
     }
 }
 
-/// Adds the cluster's drain and rollout records to `hosts`, and creates any host that is missing.
+/// Adds the cluster's drain and rollout records to the entries in `hosts`. Inserts an entry for any
+/// host that has none yet.
 pub(crate) fn add_records(hosts: &mut BTreeMap<String, Host>, records: Overview) {
     fn find<'a>(hosts: &'a mut BTreeMap<String, Host>, name: &str) -> &'a mut Host {
         let host = hosts.entry(name.to_owned());

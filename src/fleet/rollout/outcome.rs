@@ -97,7 +97,7 @@ pub(crate) enum HookStage {
     Drained,
     Silent,
     Removed,
-    /// The host does not report the hook's progress, for example because it runs an older agent.
+    /// The host does not report the hook's progress, for example because it runs an older release.
     Unchecked,
 }
 
@@ -145,8 +145,8 @@ pub(crate) struct ChangeProgress {
     /// The queried prefixes that no hook watches. If the query is about one change, a hook counts
     /// only if it watches one of the changed keys.
     pub(crate) unwatched: Vec<String>,
-    /// The IDs of the changes in progress below the queried prefixes, oldest first. Set only in a
-    /// query for prefixes.
+    /// The IDs of the changes in progress below the queried prefixes, oldest first. Empty if the
+    /// query is about one change instead of prefixes.
     pub(crate) in_progress: Vec<u64>,
     /// Whether `hooks` may be incomplete because the member is missing host reports, for example just after it has started.
     #[serde(skip_serializing_if = "Not::not")]
@@ -175,7 +175,8 @@ impl ChangeOutcome {
 }
 
 impl HookStage {
-    /// Returns whether the hook may still apply the change without an operator's intervention.
+    /// Returns whether the hook is still waiting for the change or working on it, which includes
+    /// rolling it back.
     pub(crate) fn is_pending(self) -> bool {
         matches!(
             self,

@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{Cause, Group, ListedBlocker, ListedChange, Obstacle, OutCause, Phase, Suspect, View};
 
-/// The rollouts and drains of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Overview {
@@ -82,9 +81,9 @@ pub(crate) struct ListedRollout {
     /// The union of the keys that the participating hooks watch.
     #[serde(default)]
     pub(crate) keys: Vec<String>,
-    /// The ID of the latest request for hosts to reread their hook files and keys, as sent by
-    /// `etcdctl rollout wait`, for example. The ID is the revision of the rollout records at which
-    /// the request was made.
+    /// The ID of the latest request for hosts to reread their hook files and keys. Commands such as
+    /// `etcdctl rollout wait` make these requests. The ID is the rollout records' revision at the
+    /// time of the request.
     #[serde(default)]
     pub(crate) probe: u64,
     /// The Unix time, in seconds, at which an operator paused the rollout.
@@ -111,11 +110,11 @@ pub(crate) struct ListedHalt {
     pub(crate) is_output_withheld: bool,
     #[serde(default)]
     pub(crate) is_proven: bool,
-    /// Whether the failure is blamed on a new or edited hook file. This is the case if the same
-    /// keys work with a different hook file.
+    /// Whether the failure is blamed on a new or edited hook file. Set if the same keys work with a
+    /// different hook file.
     ///
-    /// The halt then blocks only the hosts that have the failed file, or a file suspected of the
-    /// same mistake.
+    /// If true, the halt blocks a host only if its hook file is the one that failed, or is
+    /// suspected of containing the same mistake.
     #[serde(default)]
     pub(crate) is_of_file: bool,
     /// The `etcdctl` command that ends the halt, for display in the web console.

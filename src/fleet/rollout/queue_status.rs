@@ -35,9 +35,9 @@ pub(crate) struct HookFacts {
     /// Whether the hook ran its command with the rendered files, and then stayed healthy for its `healthy-for` period.
     pub(crate) has_held: bool,
     pub(crate) failed_step: String,
-    /// The last output lines of the failed step, as sent by hosts that run release 0.3.0. The
-    /// output may contain secrets, and members that run 0.3.0 write this field to the Raft log.
-    /// Newer hosts therefore use `step_output` instead.
+    /// The last output lines of the failed step, as sent by hosts that run release 0.3.0. Newer
+    /// hosts use `step_output` instead, because a 0.3.0 member would write this field to the Raft
+    /// log, with any secrets in it.
     pub(crate) output: String,
     /// The failed step's output, as sent by hosts newer than 0.3.0. It may contain secrets, so the
     /// receiving member keeps it only in memory, and clears this field before the request reaches
@@ -85,8 +85,8 @@ impl fmt::Debug for StepOutput {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum StepTrust {
-    /// The caller may read the keys, but has not proved which host it is. Its request cannot delay
-    /// hosts in other rollouts.
+    /// The caller may read the rollout's keys, but could be impersonating the host. Its request is
+    /// therefore not allowed to delay hosts in other rollouts.
     #[default]
     Unproven,
     /// Access control is off, so the caller's identity was not checked.
@@ -179,9 +179,8 @@ pub(crate) struct ListedBlocker {
     /// A stable identifier for the cause of the wait, such as `last-instance`.
     pub(crate) kind: String,
     pub(crate) reason: String,
-    /// Whether the host will wait indefinitely unless a fault is repaired or an operator
-    /// intervenes. False if the cause is a halt or a failed host, since those are reported
-    /// separately.
+    /// Whether the wait can end only through a repair or an operator's intervention. Waits for a
+    /// halt or a failed host are not flagged here, because they are reported separately.
     pub(crate) is_stuck: bool,
     /// The command that an operator can run to unblock the host.
     pub(crate) command: Option<String>,
@@ -261,18 +260,17 @@ pub(crate) struct RebootRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RolloutQuery {
-    /// Key prefixes whose rollouts should be listed too. Normally, the caller sees a rollout only
-    /// if it may read one of the rollout's keys. For a rollout that overlaps one of these prefixes,
-    /// permission to read the prefix is enough.
+    /// Key prefixes that make more rollouts visible to the caller. By default, a rollout is listed
+    /// only if the caller may read one of its keys. It is also listed if its keys overlap one of
+    /// these prefixes, and the caller may read that prefix.
     pub(crate) prefixes: Vec<(Api, String)>,
     /// The rollouts whose hosts should reread their hook files and keys, and confirm that they are up to date.
     pub(crate) probe: Vec<Group>,
 }
 
 impl StepTrust {
-    /// Returns whether the sender of a rollout request is trusted. It is if it has authenticated,
-    /// or if access control is off. An untrusted sender can delay only the hosts in its own
-    /// rollout.
+    /// Returns whether the sender of a rollout request has authenticated, or access control is off.
+    /// An untrusted sender can delay other hosts in its own rollout, but not in other rollouts.
     pub(crate) fn is_trusted(self) -> bool {
         self != Self::Unproven
     }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) const DIRECTORY: &str = "/coreos.com/updateengine/rebootlock";
 
 /// A description of a host that holds the reboot lock. Only oxetcd writes it, so there is none for
-/// a holder that uses locksmith.
+/// a host that took the lock with locksmith (CoreOS's reboot manager).
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Note {
     pub(crate) name: String,
@@ -33,7 +33,7 @@ pub(crate) struct Semaphore {
     free: i64,
     pub(crate) max: i64,
     /// The machine ids of the lock's holders; `null` in a new lock. They are sorted, because
-    /// locksmith uses binary search on them.
+    /// locksmith (CoreOS's reboot manager) shares this lock and uses binary search on them.
     holders: Option<Vec<String>>,
 }
 
@@ -61,8 +61,8 @@ impl Semaphore {
         self.holders.as_deref().unwrap_or_default()
     }
 
-    /// Returns the number of free slots: the lower of `free` and `max` minus the number of holders.
-    /// The two can differ if someone has edited the stored semaphore by hand.
+    /// Returns the number of free slots. `free` normally equals `max - count()`. If a manual edit
+    /// of the stored semaphore has made them differ, the lower value is used.
     pub(crate) fn available(&self) -> i64 {
         self.free.min(self.max.saturating_sub(self.count())).max(0)
     }

@@ -11,8 +11,8 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, View};
 
-/// How long an idle rollout waits for hosts that have not requested a turn, for example because
-/// their hook is stopped. After this time, the rollout ends without them.
+/// How long a rollout with no running or queued turns waits for the remaining hosts to request a
+/// turn. Their hooks may be stopped, for example. After this time, the rollout ends without them.
 const QUIET_LIMIT: Duration = Duration::from_secs(60);
 
 /// The time that a host's services get to come back after its drain has ended. Meanwhile, the host
@@ -78,7 +78,8 @@ fn has_returned(
         || timers.elapsed(Timer::Returning(host.to_owned())) >= RETURN_LIMIT
 }
 
-/// Returns an updated copy of `rollout` if it has just finished or has new known-good values, and `None` otherwise.
+/// Checks whether `rollout` has just finished, or has key values that should now be recorded as
+/// known to work. If so, returns a copy of `rollout` with that update.
 fn finish_rollout(
     state: &FleetState,
     timers: &mut Timers,

@@ -132,9 +132,9 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     let was_drained = state.has_drain(host, cause);
     let is_drained = drain.reason.is_some();
 
-    // A drain request is accepted only if its sender has read the rollout and drain records at
-    // revision `state.drained` or later. Advance that field even if this request changes nothing,
-    // so that an older, delayed request cannot undo this one.
+    // Advance `state.drained` even if this request changes nothing, so that an older, delayed drain
+    // request cannot undo this one. A request is refused if the revision that its sender last saw
+    // (`seen`) is below `state.drained`.
     state.drained = revision;
     state.update_host(host, |record| {
         record.drains.remove(&cause);
@@ -160,15 +160,14 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     }
 
     state.update_host(host, |record| {
-        // Record a new absence, which makes the other hosts wait until this host is back in
+        // Record a new `Absence`, which makes the other hosts wait until this host is back in
         // service.
         //
-        // An operator may have told them not to wait, with `rollout release` (`is_released`). A new
-        // absence would cancel that release, so keep the old absence in two cases:
+        // An operator can end that wait with `rollout release`, which sets `is_released`. A new
+        // `Absence` would reset the flag, so keep a released `Absence` if no new downtime begins:
         //
-        // - A reboot is finishing. This only ends the downtime that the operator has released.
-        // - A reboot is beginning during an operator's drain. The host is already out of service,
-        //   so the reboot takes nothing more down.
+        // - A reboot is finishing.
+        // - A reboot is beginning on a host that an operator has already drained.
         let is_released = record
             .absence
             .as_ref()

@@ -11,9 +11,9 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 
-/// The time window for recognizing a shared outage. If a service fails on a host that has applied a
-/// change, failures on unchanged hosts suggest that the change is not the cause. Such a failure is
-/// ignored if it began more than this many seconds earlier.
+/// The time window for recognizing an outage that a change did not cause. When a service fails
+/// after a change, failures on hosts without the change are evidence of such an outage. They count
+/// only if they began at most this many seconds earlier.
 const SIMULTANEOUS_SECONDS: u64 = 30;
 
 /// The name of the hook step that waits for the host's services to be announced again.
@@ -31,9 +31,9 @@ pub(super) struct FailureReport<'a> {
 /// The numbers of failing and healthy instances of a service, on hosts that the change has not reached.
 #[derive(Default)]
 pub(super) struct PeerCount {
-    /// The number of instances that are failing without having the change. They suggest that the
-    /// change did not cause the failure under investigation. An instance does not count if it began
-    /// to fail more than `SIMULTANEOUS_SECONDS` before that failure.
+    /// The number of failing instances on hosts without the change. They suggest that the change
+    /// did not cause the failure under investigation. Excludes instances that began to fail more
+    /// than `SIMULTANEOUS_SECONDS` earlier.
     pub(super) failing: usize,
     pub(super) passing: usize,
 }
@@ -89,9 +89,9 @@ pub(super) fn record_failure(
     }
     report.reason.clone_into(&mut failure.reason);
 
-    // Detect whether this host is the first whose running service was broken by a new hook: the
-    // hook has failed here, and has succeeded on no other host. Such a host gets priority below, so
-    // that it is repaired before other hosts change.
+    // Detect whether a new hook has broken this host's running service before succeeding on any
+    // other host. This host then gets priority below, so that it is repaired before other hosts
+    // change.
     let is_first_victim = old.hook.is_new
         && phase == Phase::Failed
         && (old.has_turn() || old.priority == Priority::Canary)
@@ -133,11 +133,9 @@ pub(super) fn record_lost_service(
         return;
     };
 
-    // If the host has applied values that worked before (`known_good`), blame the first failure on
-    // the host rather than on the values.
-    //
-    // That rule is for a return to earlier values. If the keys have not changed at all
-    // (`has_same_values`), the host must have applied a local edit of the hook, so blame that edit.
+    // If the keys have returned to values that worked before, let `blame_in_recovery` decide,
+    // because the host may be at fault. If the keys have not changed at all (`has_same_values`),
+    // the host must have applied a local edit of the hook, so blame that edit.
     let has_same_values = rollout
         .known_good
         .first()
@@ -158,12 +156,12 @@ pub(super) fn record_lost_service(
     act_on_blame(rollout, blame, halt);
 }
 
-/// Counts the failing and healthy instances of `key`'s service on hosts other than `host`. Skips
-/// instances that a change or a drain may have affected, so any counted failure points to an
-/// unrelated outage instead of a bad change.
+/// Counts the failing and healthy instances of `key`'s service on hosts other than `host`, to
+/// detect an outage that is unrelated to the change. For that reason, skips the instances that a
+/// change or a drain may have affected.
 ///
-/// `since` is the Unix time at which the instance on `host` failed. Failures that began well before
-/// that time are not counted.
+/// `since` is the Unix time at which the instance on `host` failed. Failures that began more than
+/// `SIMULTANEOUS_SECONDS` earlier are not counted.
 pub(super) fn count_failing_peers(
     state: &FleetState,
     group: &Group,
@@ -206,9 +204,9 @@ pub(super) fn count_failing_peers(
     count
 }
 
-/// Returns whether the instance `peer` failed after its host applied the change being rolled out.
-/// Compares timestamps, so it also works after a reboot, when the rollout no longer monitors the
-/// instance.
+/// Returns whether the service instance `peer` failed after its host applied the change being
+/// rolled out. Decides by timestamps, because the rollout stops monitoring an instance if its host
+/// reboots.
 fn fails_with_change(state: &FleetState, group: &Group, peer: &Member<'_>) -> bool {
     state
         .participant(peer.host, group)
@@ -234,8 +232,9 @@ fn may_have_harmed(participant: &Participant, peer: &Member<'_>) -> bool {
     let has_failed_turn =
         participant.state.failure().is_some() && participant.set_aside() != Some(SetAside::WasDown);
 
-    // An instance that was down before the turn may have recovered and then failed again. So also
-    // suspect the hook if the instance's current failure started after the change began.
+    // `has_failed_turn` does not blame the hook for an instance that was down before the turn. But
+    // the instance may have recovered and then failed again, so suspect the hook if the current
+    // failure started after the change began.
     let has_failed_anew = (participant.has_turn() || participant.state.failure().is_some())
         && participant.has_failed_since_change(peer.key, peer.instance);
 
@@ -286,9 +285,9 @@ fn assign_blame(
         let was_down = match turn.availability {
             Availability::Up => false,
             Availability::Degraded => report.facts.was_failing == Some(true),
-            // All announced services were down before the change. Count the host as down unless
-            // `verify` was passing at that time. A passing `verify` shows that the hook manages
-            // some other service, which was working.
+            // All announced instances that the hook may affect were down before the change. Assume
+            // that the hook's own service was down too, unless `verify` was passing then. A passing
+            // `verify` shows that the hook manages some other service, which was working.
             Availability::Down => report.facts.was_failing != Some(false),
         };
         let is_excused = was_down || fails_only_from_other_hooks(state, participant, report);
@@ -374,7 +373,8 @@ fn blame_in_recovery(rollout: &Rollout, host: &str, view: &View) -> Blame {
     }
 }
 
-/// Halts the rollout if the change is to blame. If the host is to blame, returns the reason for continuing without it.
+/// Halts the rollout if the change is to blame. If the host is to blame, returns the reason why the
+/// rollout continues without that host.
 fn act_on_blame(rollout: &mut Rollout, blame: Blame, halt: Halt) -> Option<SetAside> {
     match blame {
         Blame::Change(cause) => {

@@ -33,8 +33,9 @@ impl Rollout {
         let wanted = request.wanted.as_ref()?;
         let hook = &participant.hook;
 
-        // Exempt a host from the halt if it is retrying values that failed on it, and has nothing
-        // to roll back to (`is_retry`).
+        // Despite a halt, let a host retry values that have failed on it, if it has nothing to roll
+        // back to (`is_retry`). The host loses this exemption if its hook has succeeded before and
+        // an operator has told the rollout to continue without the host.
         let is_released = participant.priority == Priority::Released && !hook.is_new;
         if request.is_retry && !is_released {
             return None;
@@ -107,8 +108,8 @@ impl Rollout {
         running
     }
 
-    /// Ends the halt if `view`, as reported by `host`, shows that the bad values have been
-    /// replaced.
+    /// Ends the halt if `host` reports a version of the keys (`view`) in which the values that
+    /// caused the halt have been replaced.
     pub(super) fn note_version(&mut self, host: &str, hook: &HookSettings, view: &View) {
         let Some(mut halt) = self.halts().next().cloned() else {
             return;
@@ -169,8 +170,8 @@ impl Rollout {
     /// Halts the rollout with `new`, unless another host's halt already blocks the same version of
     /// the keys.
     pub(super) fn begin_halt(&mut self, mut new: Halt) {
-        // The same key values may already have halted the rollout. Replace that old halt with `new`
-        // in two cases, because the old failure may have had a cause other than the values:
+        // If the same key values have already halted the rollout, replace that halt when `new` is
+        // stronger evidence against those values. That is so in two cases:
         //
         // - The old halt was blamed on a hook file.
         // - The old halt came from a hook that had never succeeded, whereas the hook behind `new`
@@ -218,11 +219,13 @@ impl Rollout {
         self.halt(new);
     }
 
-    /// Halts the rollout because a new hook file probably has a mistake. Called when a hook fails
-    /// with key values that work on other hosts, and has never succeeded on its own host.
+    /// Halts the rollout for hosts whose hook file may have a mistake. Called when a hook that has
+    /// never succeeded fails with key values that work on other hosts, so that its file is the
+    /// likely cause.
     ///
-    /// The values are not to blame, so the halt blocks only hosts whose hook file may have the same
-    /// mistake. That is the failed file itself, or a new or edited file that has not run yet.
+    /// The halt blocks only hosts with the same hook file, or with one of the new or edited files
+    /// in `halt.suspect_files`. Does nothing if that list is empty, or if the rollout is already
+    /// halted because of key values.
     pub(super) fn halt_first_files(&mut self, halt: Halt) {
         let are_values_halted = self.active_halt().is_some_and(|active| !active.is_of_file);
         if halt.suspect_files.is_empty() || are_values_halted {
@@ -238,9 +241,9 @@ impl Rollout {
     /// Re-evaluates the halt after `host` has successfully applied `view`, a version of the keys.
     /// `before` is the host's previous record.
     ///
-    /// Acts only if `view` has the values that caused the halt, because the success then suggests
-    /// that those values are not at fault. The halt may end. If an edit of the hook file is to
-    /// blame instead, the halt may remain for the hosts that have an edited file.
+    /// Acts only if `view` has the same values that failed earlier, which suggests that the failure
+    /// had another cause. Depending on the likely cause, the halt ends or stays. For example, if an
+    /// edited hook file is suspected, the halt stays only for hosts with an edited file.
     pub(super) fn reconsider_halt(&mut self, host: &str, before: &Participant, view: &View) {
         let Some(mut halt) = self
             .active_halt()
@@ -285,11 +288,11 @@ impl Rollout {
                 ..halt
             });
         } else if halt.view.state != view.state {
-            // The host failed with `halt.view` and succeeded with `view`. The two differ in their
-            // v2 directories, but not in their key values, so blame the directories.
+            // The host failed with `halt.view` and succeeded with `view`. These versions of the
+            // keys have the same values but different v2 directories, so blame the directories.
             //
-            // If `view` is newer, record it as the fix. Keep the halt on record either way, to
-            // block hosts that still see the bad directories.
+            // Keep the halt on record, to block hosts that still see the bad directories. If `view`
+            // is the newer version, also record it as the fix.
             let fixed_at = (view.index > halt.view.index).then_some(view.index);
             self.halt(Halt { fixed_at, ..halt });
         } else {
@@ -341,9 +344,9 @@ impl Rollout {
         }
     }
 
-    /// Returns a new halt if the key values that caused the halt `refuted` have also taken a
-    /// service down on another host. Called when `refuted` is about to end, because the host that
-    /// failed first has since succeeded.
+    /// Returns a halt to replace the halt `refuted`, if the same key values have also taken a
+    /// service down on another host. `refuted` itself is about to end, because the host that caused
+    /// it has since succeeded.
     fn find_lost_service(&self, refuted: &Halt) -> Option<Halt> {
         // If the host that caused the halt has since succeeded with different rendered files or
         // hook settings, treat those as the fix. Do not halt again, because the other hosts whose
@@ -375,8 +378,9 @@ impl Rollout {
 
     /// Returns whether `host` watches different keys than the host that caused the active `halt`.
     ///
-    /// A halt recognizes the bad values by a digest of all watched keys, which does not work if the
-    /// keys differ. `host` must then wait until the failed host sees corrected values.
+    /// A halt identifies the bad values by a digest of the failed host's keys, so it cannot tell
+    /// whether a different set of keys is safe. `host` must then wait until the failed host sees
+    /// corrected values.
     fn has_other_keys(&self, halt: &Halt, host: &str, hook: &HookSettings) -> bool {
         let can_be_ended = halt.fixed_at.is_none()
             && halt.host != host
@@ -384,11 +388,11 @@ impl Rollout {
         can_be_ended && halt.hook.keys != hook.keys
     }
 
-    /// Detects a hook that sees fewer keys than its peers because it lacks `recursive`. If `hook`
-    /// is not recursive, returns another host of this rollout whose hook is.
+    /// Checks whether `hook` sees fewer keys than the same hook on another host, because only that
+    /// other host sets `recursive`. If so, returns the other host's name.
     ///
-    /// Returns `None` if some recursive hook sees the same keys and values as `view`, because the
-    /// differing setting is then harmless.
+    /// `view` is what `hook` sees. If any recursive hook sees the same keys and values, the
+    /// differing setting is harmless, and the result is `None`.
     fn find_recursive_mismatch<'a>(
         &'a self,
         host: &'a str,
@@ -412,10 +416,11 @@ impl Rollout {
         files.into_iter().collect()
     }
 
-    /// Lists the digests of new hook files that have not succeeded on any host yet. A hook file has
-    /// just failed on the host `except`, and these files may contain the same mistake.
+    /// Lists the digests of other hosts' new hook files that have not succeeded anywhere yet.
+    /// Considers only hosts that are waiting for a turn and have not failed.
     ///
-    /// Considers only the files of other hosts that are waiting for a turn and have not failed.
+    /// Called when a new hook file has failed on the host `except`. The resulting halt also blocks
+    /// the listed files, because they may contain the same mistake.
     fn list_untried_new_files(&self, except: &str) -> Vec<String> {
         let is_untried = |other: &Participant| {
             let needs_turn = other

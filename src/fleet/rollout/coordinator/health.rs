@@ -38,9 +38,9 @@ pub(super) fn learn_from_request(state: &mut FleetState, evidence: &Evidence<'_>
         return;
     };
 
-    // If the request is unauthenticated, use its list of services only as a fallback for a host
-    // that has no status report. Any local user could send such a request to register fake
-    // instances.
+    // Ignore the services in an unauthenticated request, because any local user could send one to
+    // register fake instances. Accept them only if the host has no status report from which to
+    // learn its services.
     if !is_trusted && evidence.observed.hosts.contains_key(host) {
         return;
     }
@@ -128,8 +128,9 @@ fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
             if !report.is_silent() && evidence.is_announced(&service.key) {
                 remember(state, host, &service.key, ServiceInstance::default());
             } else if report.is_silent() && is_first_observation {
-                // The host went silent before the coordinator first ran, so it is unknown whether its service is redundant.
-                // Assume that it is, because a needless wait is less harmful than an outage.
+                // The host stopped reporting before the coordinator first ran, so it is unknown
+                // whether its service is redundant. Assume that it is, which protects the service's
+                // last healthy instance. A needless wait is less harmful than an outage.
                 let instance = ServiceInstance {
                     health: Health::Silent,
                     redundancy: Redundancy::Assumed,
@@ -186,8 +187,9 @@ fn remember(state: &mut FleetState, host: &str, key: &str, instance: ServiceInst
 fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
     let is_silent = match evidence.observed.hosts.get(host) {
         Some(report) => report.is_silent(),
-        // There is no report, for example because reports are lost when all members restart. Count
-        // the host as silent if the replicated records show that it used to report.
+        // The host has no report. That can happen even to a host that used to report, because
+        // reports are lost when all members restart. Count the host as silent if the replicated
+        // records show that it has reported before.
         None => state
             .instances_of(host)
             .any(|(_, instance)| instance.is_reported),

@@ -28,7 +28,6 @@ pub(crate) struct ReportedHooks {
     pub(crate) hook_keys: BTreeMap<String, String>,
 }
 
-/// The status of one state hook, as its host reports it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReportedHook {
     pub(crate) progress: HookProgress,

@@ -169,7 +169,9 @@ impl Coordinator {
         !self.has_fresh_reports || has_active_rollout || has_changing_host
     }
 
-    /// Advances the timers, or restarts them after an election or an outage. Also updates `has_fresh_reports`.
+    /// Advances the coordinator's timers, or restarts them after an election or an outage. After a
+    /// restart, sets `has_fresh_reports` once the expected hosts have reported or `SILENCE` has
+    /// passed.
     fn advance(&mut self, state: &FleetState, observed: &Observations<'_>) {
         let now = observed.now;
         let was_paused = self

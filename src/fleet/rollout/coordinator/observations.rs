@@ -19,7 +19,7 @@ pub(crate) struct Observations<'a> {
     /// The time on the leader's monotonic clock. Only differences between these times are
     /// meaningful.
     pub(crate) now: Duration,
-    /// The time in seconds since 1970.
+    /// The leader's wall-clock time, in seconds.
     pub(crate) unix_time: u64,
     /// The latest status report of each host, by host name. Reports that must not influence
     /// decisions, such as those of revoked hosts, are left out.

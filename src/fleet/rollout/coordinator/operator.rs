@@ -12,7 +12,10 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, Phase, Refusal};
 
-/// Ends a rollout's halt, and allows a retry on the failed hosts that the rollout had skipped.
+/// Ends a rollout's halt, and lets the failed hosts that the rollout had skipped try again.
+///
+/// `seen` is the revision of the rollout records that the operator last read. A halt or host record
+/// that is newer than `seen` is left unchanged.
 pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result<(), Refusal> {
     let rollout = state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?;
 

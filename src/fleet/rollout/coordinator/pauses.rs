@@ -24,11 +24,12 @@ pub(super) fn set_pause(
     Ok(())
 }
 
-/// Records which undo, if any, hosts may apply although their rollout is paused (`Pause::undo`).
-/// Affects each paused rollout that watches the keys of `change`.
+/// Updates `Pause::undo`, which lets hosts apply an undo despite a pause, for each paused rollout
+/// that watches the keys of `change`.
 ///
-/// If `change` is an undo, it normally gets this exemption. Any other change ends an earlier undo's
-/// exemption, because hosts apply the latest keys, and would pick up `change` too.
+/// Sets the field if `change` undoes an ordinary change. Clears it for any other change: hosts
+/// always apply the latest keys, so `change` would slip through the pause together with the earlier
+/// undo.
 pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, change: &KeyChange) {
     let before = state.clone();
 
@@ -54,9 +55,10 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
             // change.
             .filter(|undone| undone.undoes.is_none())
             .map(|undone| {
-                // An undo may bypass a rollout's pause, but a host that applies the undo also picks
-                // up every change made before it. So allow the bypass only on hosts that already
-                // have the changes made between `undone` and its undo.
+                // Hosts may apply an undo even while their rollout is paused. But a host that
+                // applies the undo also gets all earlier changes, which must stay paused. So allow
+                // the undo only on hosts that already have the changes made between `undone` and
+                // the undo.
                 let between: Vec<_> = history
                     .list_changes(undone.id)
                     .filter(|other| other.id < change.id && is_watched(other))
@@ -77,11 +79,11 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
     }
 }
 
-/// Keeps a change from slipping through a paused rollout together with an undo.
+/// Withdraws a paused rollout's permission to apply an undo, if another change would be applied
+/// along with the undo.
 ///
-/// `Pause::undo` lets hosts apply an undo despite the pause. This function clears it if the watched
-/// keys also have a change that the change history has not recorded, because hosts would apply
-/// both.
+/// `Pause::undo` lets hosts apply an undo despite the pause. This function clears that field if the
+/// watched keys also have a change that the change history has not recorded.
 pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
     for (group, rollout) in &state.rollouts.clone() {
         let Some(Pause {

@@ -13,7 +13,8 @@ use super::timers::{Timer, Timers};
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstance};
 
-/// The health check period assumed for an announcer that reports none: the default interval plus the default timeout.
+/// The assumed maximum time between two health check results, if an announcer does not report that
+/// time. It is the default check interval plus the default check timeout.
 pub(super) const ASSUMED_CHECK_PERIOD: Duration = Duration::from_secs(20);
 
 /// The time allowed for a health check's result to appear in the host's status report.
@@ -81,8 +82,9 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
                 && has_peer(member, &members, Health::is_passing)
         };
         // A service counts as redundant once two instances have each passed a health check while
-        // both were announced. If an instance has only just been announced (`has_newcomer`),
-        // earlier checks of the other instances do not count, so `rate_overlap` waits for new ones.
+        // both were announced. Checks from before an instance appeared do not show this. So if an
+        // instance has just appeared (`has_newcomer`), `rate_overlap` restarts its wait for each
+        // instance's next check.
         let has_newcomer = members.iter().any(|member| {
             let is_new = matches!(
                 member.instance.redundancy,
@@ -111,12 +113,12 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             {
                 instance.health = Health::TakenOver;
             }
-            // Clear `had_peer` once the service's other instances are gone from both the rollout
-            // records and the announced keys.
+            // `had_peer` means that another host was already running the service when this instance
+            // was taken down. While the flag is set, another host's announcement during a turn or
+            // drain does not count as a failover.
             //
-            // The flag means that another host also ran the service when this instance was taken
-            // down. During a turn or a drain, that host's announcement is then not taken as a
-            // failover. A stale flag would thus hide a real failover.
+            // A stale flag would hide a real failover. So clear it once the service's other
+            // instances are gone from both the rollout records and the announced keys.
             if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
@@ -130,21 +132,21 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     }
 }
 
-/// Sets `had_peer` for each service that `host` announces: whether another host announces the same
-/// service. Called just before a turn or a drain, so that the other host's announcement is not
-/// later mistaken for a failover.
+/// For each service that `host` announces, records in `had_peer` whether another host announces it
+/// too. Called just before a turn or a drain, so that the other host's announcement is not later
+/// mistaken for a failover.
 pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
     let before = state.clone();
     state.update_host(host, |record| {
         for (key, instance) in &mut record.instances {
             if instance.health.is_announced() {
                 // During a failover, the old and the new primary can both be announced briefly, and
-                // must not be mistaken for redundant instances. So set `had_peer` to false if this
-                // instance may be the old primary. It may be in two cases:
+                // must not be mistaken for redundant instances. So set `had_peer` to false if
+                // either of these signs suggests that this instance is the old primary:
                 //
                 // - It is not passing its health check.
-                // - It has been the service's only instance so far, and has a health check, which
-                //   may not have noticed the demotion yet.
+                // - It has been the service's only instance so far, and has a health check. That
+                //   check may not have noticed the demotion yet.
                 let may_be_demoted = !instance.health.is_passing()
                     || instance.has_check && instance.redundancy == Redundancy::Alone;
                 instance.had_peer =
@@ -175,11 +177,11 @@ fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key:
         .any(|other| service.has_instance(other) && is_live(other))
 }
 
-/// Returns whether `members` contains a service instance that is on a different host than `member`,
-/// and whose health satisfies `is_wanted`.
+/// Returns whether another host has a service instance in `members` whose health satisfies
+/// `is_wanted`.
 ///
-/// If `member` is known from an authenticated source, ignores the instances that are not
-/// (`is_unproven`), because they could be forged.
+/// An instance that was reported without authentication (`is_unproven`) could be forged, so it does
+/// not count as a peer of an authenticated instance.
 fn has_peer(member: &Member<'_>, members: &[Member<'_>], is_wanted: fn(Health) -> bool) -> bool {
     members.iter().any(|peer| {
         let may_count = !peer.instance.is_unproven || member.instance.is_unproven;
@@ -214,8 +216,9 @@ fn is_redundant(members: &[Member<'_>]) -> bool {
 /// announced keys do not prove this: after a failover, the old instance keeps its key until its
 /// next health check.
 ///
-/// Returns `Overlapping` at first, and `Checked` once both instances have been announced for a full
-/// health check period. If `member` has no health check, it must also have renewed its key.
+/// Returns `Checked` once both instances have been announced for a full health check period, and
+/// `Overlapping` until then. An instance without a health check must additionally have renewed its
+/// key during the overlap, to show that it is alive.
 fn rate_overlap(
     evidence: &Evidence<'_>,
     timers: &mut Timers,
@@ -235,9 +238,10 @@ fn rate_overlap(
         .and_then(|announcer| announcer.check_period)
         .unwrap_or(ASSUMED_CHECK_PERIOD);
 
-    // Measure how long this instance has been announced alongside another. If that exceeds
-    // `check_period`, the instance must have passed a health check in that time. Count only up to
-    // the host's last report, because the host may have died since then.
+    // Measure how long this instance has been announced alongside another instance of its service.
+    // An overlap longer than `check_period` shows that the instance has passed a health check while
+    // the other was up. Count only up to the host's last report, because the host may have died
+    // since then.
     let reported_overlap = timers
         .elapsed(timer.clone())
         .saturating_sub(report.map_or(Duration::ZERO, |report| report.age));
@@ -273,9 +277,8 @@ fn has_failed_over(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Memb
 /// Returns whether a service instance is expected to come back after the turn or drain that took it
 /// down.
 ///
-/// If it was the service's only instance, the service may fail over to another host, and the
-/// instance may then stay down. So the result is true only if another host was already running the
-/// service too (`had_peer`).
+/// That requires that another host was running the service too (`had_peer`). A service with a
+/// single instance may fail over to another host, and its old instance may then stay down.
 fn must_return(state: &FleetState, member: &Member<'_>) -> bool {
     let is_absent = state
         .hosts

@@ -1,9 +1,11 @@
 //! Distinguishes the promotion of a replica from the failure of a service.
 //!
 //! In this module, a *role* is a service that only one host provides at a time, such as a
-//! database's primary. A host that becomes the primary may stop its replica service on purpose, so
-//! that stop is not a failure. But if a service has been seen running alongside the role on some
-//! host, a promotion does not explain its loss.
+//! database's primary. When a host takes over a role, it may stop another service on purpose, such
+//! as its replica. That stop is not a failure.
+//!
+//! The stop does count as a failure if some host has been seen running both services at once,
+//! because the role then does not require the stop.
 
 use std::time::Duration;
 
@@ -32,8 +34,9 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     observe_regained_services(state, evidence, timers);
 }
 
-/// Records which other services stay healthy on a host while that host has an exclusive role, such
-/// as database primary.
+/// Records which other services stay healthy on a host that has an exclusive role, such as database
+/// primary. These `companions` can evidently run alongside the role, so a later promotion to that
+/// role does not explain why one of them stops.
 fn note_companions(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -64,9 +67,9 @@ fn note_companions(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut
     }
 }
 
-/// Resumes monitoring the services that a promotion had stopped, once they are healthy again. For
-/// example, a database host stops its replica service when it becomes the primary, and may later
-/// become a replica again.
+/// Resumes monitoring a service that stopped because its host was promoted, once that service is
+/// healthy again. For example, a database host stops its replica service when it becomes the
+/// primary, and may later become a replica again.
 fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -86,9 +89,11 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
                     participant.former_roles.remove(key);
                     if let Some(Watch::Observing { keys }) = &mut participant.watch {
                         // The service at `key` is back, for example because this host has gone from
-                        // primary to replica, so monitor it again. Stop monitoring any service that
-                        // another host has taken over, such as the primary. Becoming the primary
-                        // again then counts as a new promotion.
+                        // primary to replica, so monitor it again.
+                        //
+                        // Also stop monitoring services that another host has taken over, such as
+                        // the primary. If this host later becomes the primary again, that is then
+                        // recognized as a new promotion.
                         keys.retain(|observed| health(observed).is_some_and(Health::is_remembered));
                         keys.push(key.clone());
                     }

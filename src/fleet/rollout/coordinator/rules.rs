@@ -1,5 +1,5 @@
 //! The nine safety rules of `docs/rollouts.md`. The simulation tests disable one rule at a time, to
-//! verify that they notice when it is violated.
+//! prove that the tests can detect a violation of each rule.
 
 /// A rollout safety rule. Code that enforces a rule calls [`Rule::applies`], so searching for the variant finds that code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -94,9 +94,9 @@ pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
         return;
     }
 
-    // A halt normally outlasts the removal of the host that caused it. End the halt if the hook had
-    // never succeeded on that host, because the fault may then lie with the host instead of the
-    // keys. The host could have ended the halt with a successful retry, but is now gone.
+    // End a halt that the removed host caused, but only if the hook had never succeeded there. The
+    // fault may then lie with the host instead of the keys, and the host can no longer end the halt
+    // with a successful retry.
     if rollout
         .active_halt()
         .is_some_and(|halt| halt.host == host && halt.hook.is_new)
@@ -275,8 +275,9 @@ fn enqueue(
     }
     participant.request = Some(request);
 
-    // A host that returns from a drain normally goes first. Drop that priority if the host cannot
-    // apply the current keys now, so that other hosts do not wait for it.
+    // A host that returns from a drain normally gets its turn before other hosts (`CatchingUp`).
+    // Drop that priority if the host cannot apply the current keys now, so that other hosts do not
+    // wait for it.
     let is_halted = condition != Condition::Unfinished
         && rollout
             .find_prohibition(step.host, &participant, availability)
@@ -350,11 +351,11 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
     }
 }
 
-/// Returns the availability of the host's services before its turn. If the turn fails, this helps
-/// to decide whether the change is to blame.
+/// Returns the availability of the host's services before its turn. If the turn fails, the result
+/// helps to decide whether the change is to blame.
 ///
-/// If the hook affects no announced service, the hook's own state decides. The result is then
-/// `Down` only if the hook is still broken by an earlier failure that was not blamed on the change.
+/// A hook that affects no announced service has no instances to go by. It counts as `Down` only if
+/// it is still broken by an earlier failure for which no change was blamed.
 fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -> Availability {
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
     let has_instance = state
@@ -366,9 +367,10 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
         return Availability::Down;
     }
 
-    // A service that failed recently may be crash-looping, even if it is up now. The coordinator
-    // would not notice, because it stops monitoring the service during the turn. Return `Degraded`,
-    // which makes the hook run `verify` before the change to detect an existing fault.
+    // Return `Degraded` if a service is up now but failed recently, because it may be
+    // crash-looping. The hook then runs `verify` before the change, to detect an existing fault.
+    // The coordinator cannot detect the fault itself, because it does not monitor the service
+    // during the turn.
     let availability = state.availability(host, &participant.hook);
     if availability == Availability::Up && participant.is_losing_service() {
         return Availability::Degraded;

@@ -18,14 +18,14 @@ pub(super) enum Timer {
     /// An instance was stopped deliberately. If it stays stopped for `STOP_GRACE` outside a turn or
     /// reboot, its record is removed.
     Stopped(String, String),
-    /// An instance is announced at the same time as another instance of its service.
+    /// An instance is announced at the same time as another instance of its service. The duration
+    /// helps to decide whether the service is redundant (see `rate_overlap`).
     Overlapping(String, String),
-    /// A host announces a single-host service, such as a database primary, together with a second
-    /// service. The fields are the host and the keys of the two services, in that order.
+    /// A host runs both a single-host service, such as a database primary, and a second service.
+    /// The fields are the host and the keys of the two services, in that order.
     ///
-    /// If this lasts, it shows that a primary can keep running the second service. Losing that
-    /// service during a later promotion to primary then counts as a failure, rather than as an
-    /// expected stop.
+    /// If both stay healthy for long enough, the second service is added to the primary's
+    /// `companions`: the services that must keep running when the host is promoted to primary.
     Companion(String, String, String),
     /// A service stopped after its host applied a change. The cause may be a promotion of the host,
     /// such as from replica to primary.
@@ -43,18 +43,19 @@ pub(super) enum Timer {
     NewRole(Group, String),
     /// A host has applied the change, but its health is unknown.
     Uncertain(Group, String),
-    /// The rollout has continued without a failed host, whose services are still down.
+    /// The rollout has continued without a failed host, which has not recovered yet. The host may
+    /// retry the change once this timer reaches `RETRY_INTERVAL`.
     SetAside(Group, String),
     /// No host in this rollout is applying a change or waiting for a turn.
     Quiet(Group),
     /// A host's drain has ended, but its services have not been announced again.
     Returning(String),
-    /// No hook is still waiting for, applying, monitoring or rolling back the key change with this
-    /// ID.
+    /// All hooks are done with the key change that has this ID, including any monitoring or
+    /// rollback.
     Finished(u64),
-    /// The key change with this ID is making no progress. Every hook that it still waits for is in
-    /// one of two states: its host sends no reports, or its turn is over but its services are still
-    /// being monitored.
+    /// The key change with this ID is making no progress. Each unfinished hook either is on a host
+    /// that sends no reports, or has applied the change but has services that are not known to be
+    /// healthy.
     Stalled(u64),
 }
 

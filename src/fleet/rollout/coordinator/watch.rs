@@ -83,7 +83,7 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
 }
 
 /// Returns the key and health of a service instance that is down, or may be down, after `host` has
-/// applied a change. The rollout does not continue while there is one.
+/// applied a change. Such an instance blocks the rollout.
 pub(super) fn find_doubt<'a>(
     state: &FleetState,
     host: &str,
@@ -227,11 +227,11 @@ impl Watched<'_> {
         })
     }
 
-    /// Checks whether the instance `lost` stopped because its host was promoted, for example from
-    /// replica to primary. If so, returns the key of the host's new service.
+    /// Returns the key of the service that has replaced the stopped instance `lost`, if the host
+    /// was promoted, for example from replica to primary.
     ///
-    /// While a promotion is still possible, the stop must not count as a failure. So this method
-    /// also resets `Timer::Lost`, which measures how long the instance has been down.
+    /// While a promotion may still be under way, also resets `Timer::Lost`, which measures how long
+    /// the instance has been down. This keeps the stop from counting as a failure.
     fn follow_promotion(&self, keys: &[String], lost: &str, timers: &mut Timers) -> Option<String> {
         let new_role = self
             .list_new_roles(keys)
@@ -243,9 +243,9 @@ impl Watched<'_> {
             return None;
         }
 
-        // The host seems to be changing roles, such as from replica to primary. Accept that as the
-        // reason why the instance `lost` stopped only if the stop is recent. A role change that
-        // caused the stop would have been noticed within `detection_delay`.
+        // The host seems to be changing roles, such as from replica to primary. That does not
+        // explain the stop of `lost` if the stop is older than `detection_delay`, because a role
+        // change at that time would have been noticed sooner.
         let detection_delay = longest_check_period(self.report).max(SILENCE);
         if timers.elapsed(self.timer(Timer::Lost)) > detection_delay {
             return None;
@@ -283,9 +283,9 @@ impl Watched<'_> {
 
         let is_up = self.state.availability(self.host, &self.participant.hook) == Availability::Up;
         if is_up && !self.participant.is_broken() {
-            // The service is healthy again, so retry the change at once. Do not retry if the same
-            // values have worked on other hosts (`KnownGood`). If they fail only on this host,
-            // retries would restart a working service over and over.
+            // The service is healthy again, so retry the change at once, unless the values are
+            // known to work on other hosts (`KnownGood`). Such values may always fail on this host,
+            // and each retry would restart a working service.
             return cause != SetAside::KnownGood;
         }
         !self.participant.has_turn()

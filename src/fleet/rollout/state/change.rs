@@ -10,7 +10,8 @@ use crate::fleet::rollout::{ChangeOutcome, Group, HookResult};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct ChangeRecord {
-    /// The keyspace's index just before the change. Every consistent snapshot at a higher index contains the change.
+    /// The v2 index or v3 revision just before the change. Any consistent read at a higher index
+    /// includes the change.
     pub(crate) since: u64,
     /// Whether the change came from an ordinary write, rather than from an `apply` or an undo
     /// (manual or automatic).
@@ -24,7 +25,8 @@ pub(crate) struct ChangeRecord {
     /// The ID of the later change that undid this change.
     pub(crate) undone_by: Option<u64>,
     pub(crate) covered: Vec<CoveredHooks>,
-    /// Whether `covered` may be missing hooks, because the leader had not yet received every host's report.
+    /// Whether the list of affected hooks (`covered`) may be incomplete. True if the leader built
+    /// the list before it had received every host's report.
     pub(crate) lacks_reports: bool,
     pub(crate) replacement: Option<Replacement>,
     pub(crate) outcome: ChangeOutcome,
@@ -81,7 +83,8 @@ impl ChangeRecord {
         self.covered.iter().any(|hooks| hooks.group == *group)
     }
 
-    /// Lists the hooks that must apply this change, as pairs of a hook's identity and a host name.
+    /// Lists the hooks that must apply this change, each with the name of its host. A `Group`
+    /// identifies a hook by its name and watched key.
     pub(crate) fn list_hooks(&self) -> impl Iterator<Item = (&Group, &String)> {
         self.covered
             .iter()

@@ -50,8 +50,8 @@ pub(crate) enum HaltKind {
     Rejection,
     /// A service went down on a host after the host had successfully applied the change.
     LostService,
-    /// Two hosts failed while applying values that had worked before. Despite this halt, hosts
-    /// whose services are down may still apply those values.
+    /// Two hosts failed while applying values that had worked before. A host whose services are
+    /// already down is exempt from this halt, so that it can try to recover with those values.
     FailedRecovery,
 }
 

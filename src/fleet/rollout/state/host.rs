@@ -28,7 +28,7 @@ pub(crate) struct Absence {
     /// The revision of the rollout and drain records at which a drain of this host last began or
     /// ended.
     pub(crate) revision: u64,
-    /// The cause of the drain that last began or ended.
+    /// The kind of drain (by an operator or for a reboot) that began or ended at `revision`.
     pub(crate) cause: Cause,
     /// Whether an operator has released this host, so that other hosts no longer wait for its return.
     pub(crate) is_released: bool,
@@ -66,14 +66,15 @@ pub(crate) struct ServiceInstance {
     pub(crate) failing_since: Option<u64>,
     pub(crate) redundancy: Redundancy,
     /// Whether another host was already announcing the same service when a turn, drain or reboot
-    /// last took this instance down. If so, the other host's announcement is not taken as a sign
-    /// that the service has failed over.
+    /// last took this instance down. It keeps that host's announcement from being mistaken for a
+    /// failover.
     pub(crate) had_peer: bool,
     /// The keys of the services that are known to run alongside this instance on the same host.
     /// Recorded only for a service that runs on one host at a time, such as a database primary.
     ///
-    /// Promoting a host to primary may stop a service on purpose, such as the replica. The services
-    /// listed here must keep running, so their loss counts as a failure.
+    /// A host that becomes the primary may stop another service on purpose, such as its replica. A
+    /// promotion does not excuse the loss of a service listed here, because that service can run
+    /// beside the primary.
     pub(crate) companions: BTreeSet<String>,
     /// A hook that watches this instance's key, such as a load balancer's hook, but currently cannot apply changes.
     pub(crate) failing_follower: Option<FollowerName>,

@@ -52,14 +52,15 @@ pub(crate) struct Participant {
     pub(crate) began_at: u64,
     /// The store index of the keys that the host most recently started to apply.
     pub(crate) began_index: u64,
-    /// The value of `began_at` for the host's previous successful change.
+    /// The Unix time, in seconds, at which the host began its previous successful change. It is
+    /// used instead of `began_at` if the host gave up its latest turn without replacing any file.
     pub(crate) earlier_began_at: u64,
     /// Whether a failed change may have overwritten the files of the host's last successful change
-    /// (`passed`). A rollback does not clear the flag, because it may restore the files of an even
-    /// earlier change.
+    /// (`passed`). The flag stays set after a rollback, because the rollback may have restored even
+    /// older files.
     pub(crate) has_lost_passed_files: bool,
-    /// The store index of the oldest version of the keys that the host could return to, if it rolls
-    /// back its latest change.
+    /// A lower bound on the store index of the keys that this host would return to in a rollback of
+    /// its latest change.
     pub(crate) rollback_index: u64,
     /// The number of times that the host has retried the values in `view` after failing to apply them.
     pub(crate) retries: u8,
@@ -169,7 +170,7 @@ pub(crate) enum Availability {
     /// No instance has failed. This includes a host without instances.
     #[default]
     Up,
-    /// Some, but not all, instances have failed. A turn also starts as `Degraded` if an instance
+    /// Some, but not all, instances have failed. Also used at the start of a turn if an instance
     /// has only just recovered, because that instance may be crash-looping.
     Degraded,
     /// All instances have failed.
@@ -238,7 +239,7 @@ pub(crate) enum Priority {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum Watch {
-    /// The instances with these keys must keep working until the rollout ends.
+    /// The service instances with these keys are monitored for failures until the rollout ends.
     Observing { keys: Vec<String> },
     /// The service instance with the key `lost` has failed. `is_shared` is set if the service
     /// failed at the same time on hosts that have not applied the change, which suggests that the
@@ -257,7 +258,8 @@ pub(crate) enum Watch {
 }
 
 impl HookSettings {
-    /// Returns the keys that the hook watches in a rollout.
+    /// Returns all keys that the hook watches. The first key is stored in `group`, and the others
+    /// in `self.keys`.
     pub(crate) fn scope(&self, group: &Group) -> KeyScope {
         KeyScope {
             api: group.api,
@@ -297,8 +299,8 @@ impl Watch {
 }
 
 impl Turn {
-    /// Creates a turn for a host that may already be applying a change, although the records show
-    /// no granted turn.
+    /// Creates a turn for a host that may already be applying a change, but whose turn is missing
+    /// from the rollout's records. This can happen after `host forget` or a restore from backup.
     pub(crate) fn assumed(revision: u64) -> Self {
         Self {
             revision,
@@ -479,7 +481,8 @@ impl Participant {
         matches!(self.watch, Some(Watch::Lost { .. } | Watch::Down { .. }))
     }
 
-    /// Transitions to `Unable`, giving up the host's turn and its place in the queue.
+    /// Records that the host cannot start applying `view`, a version of the keys. The host gives up
+    /// its turn and its place in the queue.
     pub(crate) fn give_up(&mut self, view: &View, reason: &str) {
         let reason = reason.to_owned();
         self.enter(ParticipantState::Unable { reason }, view);
@@ -576,9 +579,9 @@ impl Participant {
         {
             *turn = None;
         } else if let ParticipantState::Unconfirmed { in_backup, .. } = &mut self.state {
-            // The host has not reported since the cluster was restored, so return it to its state
-            // in the backup. Change `Applied` to `Waiting`, because the host may have applied other
-            // files since the backup.
+            // The host has not reported since the cluster was restored, so its turn is only
+            // assumed. Revoke that turn by returning to the state from the backup. Change `Applied`
+            // to `Waiting`, because the host may have applied other files since the backup.
             self.state = if **in_backup == ParticipantState::Applied {
                 ParticipantState::Waiting
             } else {

@@ -19,7 +19,8 @@ use crate::fleet::rollout::View;
 /// The maximum number of entries in each of a rollout's lists `known_good` and `proven_files`.
 const REMEMBERED_MAX: usize = 16;
 
-/// The replicated state of a rollout: the hosts that run the same hook and take turns applying its changes.
+/// The replicated state of a rollout, in which hosts with the same hook take turns to apply
+/// changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Rollout {
@@ -34,11 +35,11 @@ pub(crate) struct Rollout {
     /// with the same values, the rollout halts.
     pub(crate) recovery_failure: Option<RecoveryFailure>,
     /// The digests of the configurations that have kept a host healthy for the hook's `healthy-for`
-    /// period, newest first. Each covers the rendered files and the hook's settings
+    /// period, newest first. Each digest covers the rendered files and the hook's settings
     /// ([`View::content`]).
     ///
-    /// A host that applies a listed configuration may skip the default period. An explicit
-    /// `healthy-for` setting still applies.
+    /// A host that later applies one of these configurations skips the `healthy-for` wait, unless
+    /// the hook sets `healthy-for` explicitly.
     pub(crate) proven_files: Vec<String>,
     /// The ID of the latest request for hosts to reread their hook files and keys, and to confirm
     /// that they are up to date. The ID is the revision of the rollout records at which the request
@@ -85,14 +86,14 @@ pub(crate) struct Pause {
 /// An undo of a key change, which hosts may apply even though the rollout is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PausedUndo {
-    /// The store index that decides which hosts get the undo during the pause: a host must already
-    /// have applied a higher index. Applying the undo also applies all earlier changes, so a host
-    /// that is further behind would pick up changes that the pause must hold back.
+    /// The store index that a host must be past to get the undo during the pause. Applying the undo
+    /// also applies all earlier changes, so a host that is further behind would pick up changes
+    /// that the pause must hold back.
     ///
-    /// This is the index just before the undone change. If later changes were still in effect at
-    /// the time of the undo, it is the index just before the newest of them.
+    /// Normally this is the index just before the change that was undone. If newer changes were in
+    /// effect at the time of the undo, it is the index just before the newest one.
     pub(crate) applied_after: u64,
-    /// The keyspace's index just before the undo.
+    /// The v2 index or v3 revision just before the undo.
     pub(crate) since: u64,
 }
 
@@ -143,8 +144,9 @@ impl Rollout {
     /// Returns the latest version of the keys that succeeded on all hosts. A rollback restores this
     /// version.
     ///
-    /// This is the newer of `succeeded` and `known_good[0]`. They can differ, because `known_good`
-    /// lags behind while the rollout is busy with a later change.
+    /// Both `succeeded` and `known_good[0]` record such a version, so the newer is used.
+    /// `known_good` can lag behind, because it is updated only when the rollout has no change in
+    /// progress.
     pub(crate) fn find_proven(&self) -> Option<&View> {
         self.known_good
             .first()
@@ -168,9 +170,9 @@ impl Rollout {
             return false;
         };
 
-        // `Participant::is_edit` detects an edited hook file by comparing with the record of the
-        // host's last success. If that record is missing, as after `host forget`, assume that the
-        // file was edited.
+        // `Participant::is_edit` detects an edit by comparing the hook's files with those of the
+        // host's last success (`participant.passed`). An existing hook can lack that record, for
+        // example after `host forget`. Assume an edit in that case.
         let is_unknown = participant.passed.is_none() && !participant.hook.is_new;
         let may_be_edit = is_unknown || participant.is_edit(view);
         passed.has_values_of(view) && (*is_edit || !may_be_edit)
@@ -187,8 +189,8 @@ impl Rollout {
     /// Moves the rollout to `Rolling`, in which up to `at-once` hosts may take turns at the same
     /// time. Does nothing during a halt.
     ///
-    /// Called once a host has shown that `passed`, a version of the keys, works: the host has
-    /// applied it, and all of the host's services are up.
+    /// `passed` is a version of the keys that is known to work: a host has applied it, and all of
+    /// that host's services are up.
     pub(crate) fn widen(&mut self, passed: &View, is_edit: bool) {
         if self.active_halt().is_none() {
             self.state = RolloutState::Rolling {

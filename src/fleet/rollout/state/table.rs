@@ -1,8 +1,8 @@
 //! Stores the records of rollouts and drains as named JSON documents, in the Raft log and in
 //! snapshots.
 //!
-//! To apply an update, a member only checks its revision and stores its documents byte for byte.
-//! The rollout rules run only on the leader, so members of different releases reach the same state.
+//! Only the leader runs the rollout rules. Each member just checks an update's revision, and stores
+//! the documents byte for byte. Members of different releases therefore reach the same state.
 
 use imbl::{OrdMap, OrdSet};
 use serde::Serialize;
@@ -192,9 +192,12 @@ impl RecordTable {
         }
     }
 
-    /// Returns the name and new JSON of a record that changes from `before` to `after`, for
-    /// [`RecordUpdate::documents`]. The JSON is `None` if the record is removed. Returns `None` if
-    /// the record is unchanged.
+    /// Returns the entry for [`RecordUpdate::documents`] that changes a record from `before` to
+    /// `after`:
+    ///
+    /// - `Some((name, Some(json)))` writes the record.
+    /// - `Some((name, None))` removes the record.
+    /// - `None` means that the record is unchanged.
     fn rewrite<T: Serialize>(
         &self,
         name: &RecordName,

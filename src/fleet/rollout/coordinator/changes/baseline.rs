@@ -68,9 +68,9 @@ fn find_succeeded<'a>(
                 participant.applied_index < Some(good.index) && !participant.has_passed_with(good)
             });
 
-        // Skip a hook that is unable to run, so that it does not keep the keys from counting as
-        // successful on all hosts. Do not skip it while a key change is in progress, because the
-        // hook may just be restarting, and may still try that change.
+        // Skip a hook that is unable to run, so that the keys can count as successful without it.
+        // While a key change is in progress, wait for the hook instead, because it may just be
+        // restarting and may still try that change.
         let is_unable = !has_open_change && hook.find_inability(participant, 0).is_some();
         let fault = find_service_fault(fleet.state, host, participant);
 

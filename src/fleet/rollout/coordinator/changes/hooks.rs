@@ -114,9 +114,9 @@ impl<'a> KnownHook<'a> {
         report.hook_keys.get(&self.group.hook)
     }
 
-    /// Returns whether an edit has moved this hook to another rollout, but the hook is still
-    /// registered in the old one. A hook moves if its definition names a different first watched
-    /// key, because that key identifies the rollout.
+    /// Returns whether this hook is still registered in the rollout that it belonged to before its
+    /// definition was edited. A rollout is identified by the hook's name and first watched key, so
+    /// an edit that names a different first key moves the hook to another rollout.
     pub(super) fn is_in_previous_rollout(&self) -> bool {
         if self.registered.is_some() || self.hook_key().is_none() {
             return false;
@@ -191,8 +191,9 @@ impl<'a> KnownHook<'a> {
     /// Returns the hook's progress in applying the current keys. `since` is the store index just
     /// before the last recorded change of those keys.
     pub(crate) fn rate_present(&self, since: u64) -> HookResult {
-        // Report a failure even if the hook has applied the last recorded change. The cause may be
-        // the hook file, or a key whose changes the history does not record.
+        // Report a current failure even if the hook has applied the last change in the change
+        // history. The hook may have failed afterwards because of its hook file, or because of a
+        // key that the history does not track.
         let is_faulty = self
             .progress()
             .is_some_and(|progress| progress.failure.is_some() || progress.inability.is_some());
@@ -218,8 +219,8 @@ impl<'a> KnownHook<'a> {
         };
 
         // Do not count the change as applied if the hook has been failing since before the change.
-        // Checking `progress.applied` is not enough, because an edited `verify` command can fail on
-        // keys that were already applied.
+        // A hook can be failing even though `progress.applied` is up to date, because an edited
+        // `verify` command can fail on keys that were already applied.
         let was_failing = progress
             .failure
             .as_ref()
@@ -284,9 +285,10 @@ impl<'a> KnownHook<'a> {
         let has_applied = participant.applied_index > Some(since);
         let fault = find_service_fault(state, self.host, participant);
 
-        // Set `is_proven` if the change has already succeeded on all hosts. The change then counts
-        // as applied even if this hook is failing now, because a later change must have caused that
-        // failure.
+        // Set `is_proven` if the change has already succeeded on all hosts, and nothing casts doubt
+        // on that success here, such as a rollback or a service that is down. The change then
+        // counts as applied even if this hook is failing now, because a later change must have
+        // caused that failure.
         let is_set_aside = participant.set_aside().is_some();
         let is_down = fault.as_ref().is_some_and(|fault| fault.is_final);
         let was_rolled_back =
@@ -331,8 +333,8 @@ impl<'a> KnownHook<'a> {
     /// Returns the key of a service instance that failed after the host applied a change. `since`
     /// is the store index just before that change.
     ///
-    /// A rollout stops monitoring its services when it finishes, but other hooks may still be
-    /// applying the same change. This function catches the failures that occur in that period.
+    /// A rollout stops monitoring its services when it finishes. This function catches later
+    /// failures, which occur while other hooks are still applying the same change.
     pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
         let (_, participant) = self.registered?;
 
@@ -405,10 +407,10 @@ impl<'a> KnownHook<'a> {
             }
         }
 
-        // While this change is halted, a newly joined host applies the last good values instead
-        // (`has_fallen_back`). Report that host as `Halted`, even though it is active. It may retry
-        // the last good values indefinitely, so `Changing` or `Waiting` could keep this change
-        // pending forever.
+        // During a halt, a newly joined host applies the last good values instead of this change
+        // (`has_fallen_back`). Report that host as `Halted`. It may retry the last good values
+        // indefinitely, so reporting it as `Changing` or `Waiting` could keep this change pending
+        // forever.
         let is_change_halted = rollout
             .active_halt()
             .is_some_and(|halt| halt.view.index > since && !halt.is_of_file);
@@ -449,11 +451,11 @@ impl<'a> KnownHook<'a> {
         }
     }
 
-    /// Returns whether the hook shows no sign of life. Each of these counts as a sign of life:
+    /// Returns whether the hook seems to be gone. That is the case if all of these hold:
     ///
-    /// - There is a status report from the hook's host.
-    /// - The host is rebooting.
-    /// - The hook holds or requests a turn.
+    /// - There is no status report from the hook's host.
+    /// - The host is not rebooting.
+    /// - The hook neither holds nor requests a turn.
     pub(super) fn is_unheard(&self) -> bool {
         let is_active = self.registered.is_some_and(|(_, participant)| {
             participant.has_turn() || participant.wanted().is_some()

@@ -13,8 +13,8 @@ use crate::fleet::rollout::state::{ChangeRecord, FleetState, Replacement};
 /// The maximum number of `apply` and `undo` operations whose rollout outcomes are kept.
 const APPLIES_MAX: usize = 256;
 
-/// The maximum number of change records kept for ordinary writes. They have their own limit, so
-/// that a burst of writes cannot evict the records of `apply` and `undo`.
+/// The maximum number of ordinary writes whose rollout outcomes are kept. The limit is separate
+/// from `APPLIES_MAX`, so that a burst of writes cannot evict the outcomes of `apply` and `undo`.
 const WRITES_MAX: usize = 64;
 
 /// The time span, in seconds, that the coordinator looks back when it reads the change history for
@@ -82,8 +82,9 @@ pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
     drop_old_records(state);
 }
 
-/// Recomputes which hooks must apply each unfinished change, if the change was recorded before all
-/// hosts had reported their hooks (`lacks_reports`). Its original list of hooks may be incomplete.
+/// Recomputes the list of affected hooks for each unfinished change that has `lacks_reports` set.
+/// Such a change was recorded before all hosts had reported their hooks, so its list may be
+/// incomplete.
 fn complete_coverage(state: &mut FleetState, fleet: FleetHooks<'_>, observed: &Observations<'_>) {
     let incomplete = fleet
         .state
@@ -139,7 +140,7 @@ fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChan
     }
 
     // Store the ID of `later` even if another change has already replaced `earlier`. A client that
-    // waits for `earlier` follows this ID, and must reach the change that wrote the current values.
+    // waits for `earlier` uses this ID to find the change that wrote the current values.
     record.replacement = Some(Replacement {
         id: later.id,
         since: record.replacement.map_or(later.since, |first| first.since),

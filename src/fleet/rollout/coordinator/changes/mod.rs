@@ -82,9 +82,8 @@ pub(super) fn observe(
     // A change may have just finished, so update each rollout's baseline: the last version of the
     // keys that succeeded on all hosts.
     //
-    // Do this now, before the next change starts. While a change is in progress,
-    // `baseline::advance` waits even for hooks that are unable to run, so one such hook would block
-    // the update.
+    // Do this before the next change starts. Between changes, `baseline::advance` ignores hooks
+    // that are unable to run. During a change, a single such hook would block the update.
     if evidence.has_fresh_reports && state.changes != before.changes {
         baseline::advance(state, observed.hook_reports);
     }

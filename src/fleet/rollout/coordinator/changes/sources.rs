@@ -67,9 +67,9 @@ impl<'a> FleetHooks<'a> {
         }
     }
 
-    /// Adds to `record` the state hooks whose definitions the recorded change edits, so that the
-    /// change's outcome depends on those hooks too. A hook is added once its host has loaded it
-    /// from the edited key.
+    /// Adds the state hooks whose definitions a change has edited to the change's `record`, so that
+    /// its outcome depends on those hooks too. A hook is added only once its host has loaded the
+    /// hook from the edited key.
     pub(super) fn cover_loaded_hooks(self, record: &mut ChangeRecord) {
         let mut loaded = Vec::new();
 

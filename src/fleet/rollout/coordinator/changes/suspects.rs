@@ -66,9 +66,9 @@ impl<'a> Incident<'a> {
         let has_local_edit = hook.hook_key().is_none() && (halt.is_of_file || has_edited_file);
         let has_edited_template = hook.progress().is_some_and(|progress| progress.is_edited);
 
-        // Find the index at which the rollout last succeeded. No index is recorded if the rollout
-        // was halted during the upgrade to cluster version 6. If the index is missing, estimate it
-        // from the versions of the keys that the hosts have applied.
+        // Find the store index of the keys with which the rollout last succeeded. If none is
+        // recorded, estimate it from the versions that the hosts have applied. For example, none is
+        // recorded if the rollout was halted when the cluster upgraded to version 6.
         let baseline = if rollout.succeeded_index() == 0 {
             let applied = rollout
                 .participants
@@ -142,8 +142,8 @@ impl<'a> Incident<'a> {
         Some(Self {
             hook,
             index: rejected.index,
-            // Blame only writes after `since`. Earlier writes cannot be the cause, because each
-            // write replaces the whole hook definition.
+            // Blame only writes after `since`. Earlier writes cannot have caused the rejection,
+            // because each write replaces the whole hook definition.
             baseline: since,
             reason: rejected.explain(),
             is_trusted: hook.report()?.is_source_trusted,
@@ -224,9 +224,9 @@ impl<'a> Incident<'a> {
 
         let mut changes = Vec::new();
         for change in watched.take(CHANGES_MAX) {
-            // Stop at the newest change that succeeded and that this hook has applied. That change
-            // can be newer than `baseline`, the rollout's last recorded success, because `baseline`
-            // lags behind if only some hosts watch the changed keys.
+            // Search backwards only as far as the newest change that succeeded and that this hook
+            // has applied. Stopping at `baseline`, the rollout's last recorded success, is not
+            // enough: `baseline` lags behind if only some hosts watch the changed keys.
             let has_succeeded = state
                 .changes
                 .get(&change.id)
@@ -258,8 +258,8 @@ impl<'a> Incident<'a> {
             return false;
         };
 
-        // Treat an edited hook as newly created if it has no recorded success (`baseline` is 0). An
-        // existing hook can lack one in two cases:
+        // Treat an edited hook as newly created if it has no recorded success (`baseline` is 0).
+        // That can happen in two cases:
         //
         // - The edit changed the hook's first watched key. That key identifies the rollout, so the
         //   earlier successes are recorded under a different rollout.

@@ -31,11 +31,11 @@ pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>) {
     change.covered = all_covered;
 }
 
-/// Checks whether the hook was already failing before a change. `since` is the store index just
-/// before that change.
+/// Looks for a failure that predates a change: either a failure of `hook` itself, or the failure
+/// that halted its rollout. `since` is the store index just before the change.
 ///
-/// Returns the highest index, up to `since`, at which applying the keys is known to have failed.
-/// Considers both the hook's own failures and the failure that halted its rollout.
+/// Returns the store index of the keys that could not be applied. If there are several such
+/// failures, returns the highest index.
 fn find_earlier_failure(hook: &KnownHook<'_>, since: u64) -> Option<u64> {
     let mut indices = Vec::new();
 

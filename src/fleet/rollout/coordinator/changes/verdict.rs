@@ -25,11 +25,12 @@ const RETRY_GRACE: Duration = Duration::from_secs(3);
 /// for a restart or a reconnection.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
-/// The maximum time that the coordinator waits for stalled hosts before it decides a key change's
-/// outcome. A host is stalled if it sends no reports, or if its services are not yet healthy.
+/// The time after which the coordinator stops waiting for stalled hosts, and decides a key change's
+/// outcome. A host is stalled if it sends no reports, or if it has applied the change but its
+/// services are not yet healthy.
 ///
-/// The limit is long enough for a failed service to halt the rollout first, so that the outcome
-/// shows the halt.
+/// The limit leaves a failed service enough time to halt the rollout, so that the outcome can
+/// report the halt.
 const STALL_LIMIT: Duration = Duration::from_secs(120);
 
 /// The inputs for deciding the outcome of a key change that hooks are still applying.
@@ -47,8 +48,8 @@ pub(super) struct Verdict {
     pub(super) exceptions: Vec<HookResult>,
 }
 
-/// A hook's failure to apply keys that include the change being judged, and the possible causes of
-/// that failure.
+/// A failure of a hook, with its possible causes. The hook failed while applying keys that include
+/// the change whose outcome `Judge` is deciding.
 struct Finding<'a> {
     incident: Incident<'a>,
     suspects: Vec<Suspect>,
@@ -88,12 +89,12 @@ impl<'a> Judge<'a> {
         })
     }
 
-    /// Gives up on the hooks that have not finished the change, once all of them have been stalled
-    /// for `STALL_LIMIT`. A hook is stalled in two cases:
+    /// Stops waiting for the hooks that have not finished the change, once all of them have been
+    /// stalled for `STALL_LIMIT`. There are two kinds of stalled hook:
     ///
-    /// - It has applied the change, but its services are not known to be healthy. It is marked
-    ///   `Failed`.
-    /// - It has not begun the change, and its host sends no reports. It is marked `Silent`.
+    /// - A hook that has applied the change, but whose services are not known to be healthy, is
+    ///   marked `Failed`.
+    /// - A hook that has not begun the change, and whose host sends no reports, is marked `Silent`.
     fn give_up_on_stalled(&self, results: &mut [HookResult], timers: &mut Timers) {
         let pending = Vec::from_iter(
             results
@@ -286,9 +287,9 @@ impl<'a> Judge<'a> {
             })
             .collect();
 
-        // Include halts that have already ended. If a host reports a failure only after the keys
-        // have changed again, the resulting halt ends at once, but is the only record of that
-        // failure.
+        // Include halts that have already ended, because they can be the only record of a failure.
+        // That happens if a host reports its failure after the keys have changed again, in which
+        // case the halt ends at once.
         if let Some(rollout) = self.fleet.state.rollouts.get(group) {
             incidents.extend(
                 rollout

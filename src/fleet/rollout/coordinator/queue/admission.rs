@@ -63,15 +63,15 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
 
     for ((host, group), is_ready) in queue.list_overtaken(id) {
         update_ticket(state, host, group, |ticket| match absent {
-            // The requester `id` has timed out waiting for the earlier requests, and overtakes
-            // them. Drop the earlier request of `host` from the queue, because `host` was free to
-            // begin and did not.
+            // `id` has timed out waiting for the requests ahead of it, and now overtakes them. Drop
+            // this overtaken request from the queue, because its host was free to begin and did
+            // not.
             Some(_) if is_ready => None,
-            // Keep this overtaken request, because it is blocked and its host had no chance to
-            // begin.
+            // Keep the earlier request of `host` in the queue, because it is blocked and had no
+            // chance to begin.
             //
-            // Reset its `overtaken` count. Once that count reaches `OVERTAKEN_MAX`, later requests
-            // must wait for this request. They could wait forever if a dead host is blocking it.
+            // Reset its `overtaken` count, because at `OVERTAKEN_MAX` later requests would have to
+            // wait behind it. If a dead host is blocking the request, they could wait forever.
             Some(_) => Some(Ticket::new(ticket.number)),
             None => Some(Ticket {
                 overtaken: ticket.overtaken.saturating_add(1).min(OVERTAKEN_MAX),
@@ -100,9 +100,10 @@ fn skip_absent_host(
     granted: WaiterId<'_>,
     absent: &str,
 ) {
-    // Suspend the turn requests that were waiting behind `absent`. Their hosts may be unreachable
-    // too, and later requests would then have to wait for each one to time out. A host that is
-    // alive ends the suspension by repeating its request, and keeps its place in the queue.
+    // Suspend the turn requests that were waiting behind `absent`, so that later requests may
+    // overtake them. The waiting hosts may be unreachable too, and each would then cost another
+    // timeout. A host that is alive ends its suspension by repeating its request, and keeps its
+    // place in the queue.
     for (&(host, group), verdict) in &queue.verdicts {
         let is_behind = matches!(verdict, Some(Blocker::Obstacle(Obstacle::Precedence { host })) if host == absent);
         if is_behind && group.is_some() {
@@ -221,11 +222,11 @@ impl<'a> Queue<'a> {
     }
 
     /// Lists the earlier, competing requests that `id` would overtake if it were granted now. The
-    /// caller counts how often each is overtaken, to keep it from starving. Each request is paired
-    /// with true if it is ready to begin, or false if it is blocked.
+    /// caller counts how often each request is overtaken, to prevent starvation.
     ///
-    /// A blocked request is listed only if it is the first competing request of its rollout, and
-    /// its blocker will clear without an operator.
+    /// - A request that is ready to begin is listed with `true`.
+    /// - A blocked request is listed with `false`. It is included only if it is the first competing
+    ///   request of its rollout, and its blocker will clear without an operator.
     fn list_overtaken(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
         let Some(granted) = self
             .waiters

@@ -87,12 +87,13 @@ impl Queue<'_> {
         }
     }
 
-    /// Looks for a lasting blocker behind `blocker`, so that the request `id` can be reported as
-    /// stuck.
+    /// Finds a second reason why the request `id` is stuck, if `blocker` says only that another
+    /// host holds the turn.
     ///
-    /// Waiting for another host's turn normally counts as temporary, but failing hosts could take
-    /// turns forever. So if the turn's holder keeps failing, checks whether the request would also
-    /// take down a service's last healthy instance. If it would, returns the blocker for that.
+    /// Such a wait normally counts as temporary, but failing hosts could take turns forever. So if
+    /// the turn's holder keeps failing, this function checks whether the request is also blocked
+    /// because it would take down a service's last healthy instance. If so, returns that second
+    /// blocker.
     fn find_hidden_blocker(&self, id: WaiterId<'_>, blocker: &Blocker) -> Option<Blocker> {
         let Blocker::Obstacle(Obstacle::Busy { host: holder, .. }) = blocker else {
             return None;
@@ -168,7 +169,7 @@ impl Queue<'_> {
         }
     }
 
-    /// Returns a rollout in which a host holds a turn although its hook is not running.
+    /// Returns a rollout in which `host` holds a turn although the host's hook is not running.
     fn find_stopped_turn<'s>(&'s self, host: &'s str) -> Option<&'s Group> {
         let (group, _) = self
             .state

@@ -38,7 +38,8 @@ pub(super) struct Disruption<'a> {
 pub(super) enum DisruptionKind {
     /// A turn whose command or rollback is currently running.
     RunningTurn,
-    /// A turn that was interrupted, or that the host is presumed to hold after a cluster restore.
+    /// A turn that is not known to be running. Either the turn was interrupted, or the host has not
+    /// reported since a cluster restore and may have begun a change.
     PausedTurn,
     /// A change that has failed, and was not rolled back.
     Broken,

@@ -1,5 +1,5 @@
-//! Keeps a change from spreading while a service is down on a host that has already applied it.
-//! Turns that may repair a host are still allowed.
+//! Delays further turns in a rollout while a service is down on a host that has already applied the
+//! change. Turns that may repair a host are still allowed.
 
 use super::blocker::Blocker;
 use super::disruption::{Disruption, Hook, Rank, Waiter};
@@ -41,9 +41,9 @@ impl<'a> Safety<'a> {
             .or_insert_with(find_loss)
             .clone()?;
 
-        // A service is down, or may be down, on a host that has applied the change. This normally
-        // blocks further turns. Make an exception for a host that wants to return to known-good
-        // values, unless the failing host runs those same values.
+        // A service is down, or may be down, on a host that has applied the change. Block further
+        // turns, but let a host go back to known-good values. Those must differ from the values
+        // that the failing host runs.
         let wanted = participant.wanted()?;
         let is_undo = rollout.is_known_good(wanted)
             && !rollout
@@ -53,12 +53,13 @@ impl<'a> Safety<'a> {
         (!is_undo).then_some(loss)
     }
 
-    /// Returns a blocker if the change that `planned` would apply has already broken a service on
-    /// another host. Called for a host that has priority in the queue because one of its own
-    /// services went down (`Rank::Down`).
+    /// Decides whether a host that has queue priority because of a service failure (`Rank::Down`)
+    /// must still wait. `planned` is that host's requested turn.
     ///
-    /// Returns `None` while any affected service on the requesting host is down, because the change
-    /// may be the repair that the service needs.
+    /// - If a service that the hook affects on that host is still down, returns `None`, because the
+    ///   change may repair it.
+    /// - If none is down any more, returns a blocker if the same change has already broken a
+    ///   service on another host.
     fn check_repair(&self, planned: &Disruption<'a>) -> Option<Blocker> {
         let Hook {
             rollout,

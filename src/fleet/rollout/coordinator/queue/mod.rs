@@ -40,8 +40,8 @@ use crate::fleet::rollout::{
 /// The maximum number of later requests that may overtake a blocked request for a turn or reboot.
 /// The limit keeps the blocked request from starving.
 ///
-/// Overtaking is allowed so that a rollout with a queued request for every host does not delay all
-/// other rollouts.
+/// Without any overtaking, a fleet-wide rollout would delay all other rollouts, because it queues a
+/// request for every host.
 const OVERTAKEN_MAX: u8 = 8;
 
 /// A snapshot of the queued turns and reboots. For each request, it records what blocks the
@@ -103,7 +103,8 @@ impl<'a> Queue<'a> {
         )
     }
 
-    /// Returns the queue status of the host's hook in `group`, or of its reboot if `group` is `None`.
+    /// Returns the queue status of the host's hook in the rollout `group`. If `group` is `None`,
+    /// returns the queue status of the host's reboot.
     pub(crate) fn queue_status(&self, host: &str, group: Option<&Group>) -> QueueStatus {
         let rollout = group.and_then(|group| self.state.rollouts.get(group));
         let hook = rollout.and_then(|rollout| Some((rollout, rollout.participants.get(host)?)));
@@ -165,16 +166,15 @@ impl<'a> Queue<'a> {
         })
     }
 
-    /// Returns why `waiter` must wait, given the earlier requests in `plan`, or `None` if it may
-    /// begin.
+    /// Returns why `waiter`, a queued turn or reboot, must wait, or `None` if it may begin. `plan`
+    /// holds the requests that are scheduled ahead of it.
     ///
-    /// If `waiter` may begin and would take its host out of service now, adds it to `plan`, so that
-    /// later requests count that host as out of service.
+    /// If `waiter` may begin and would take its host out of service now, adds it to `plan`. Later
+    /// requests then count that host as out of service.
     fn schedule<'q>(&self, waiter: &'q Waiter<'a>, plan: &mut Plan<'a, 'q>) -> Option<Blocker> {
-        // Decide whether later requests must count the host of `waiter` as out of service, should
-        // `waiter` pass the checks below. They normally must. But if `waiter` is a reboot and
-        // another host is rebooting, `waiter` still has to wait for the reboot lock. Its host stays
-        // in service until then.
+        // A request that may begin normally reserves capacity: later requests count its host as out
+        // of service. A reboot reserves none while another host is rebooting, because its own host
+        // stays in service until the reboot lock is free.
         let is_reboot = |other: &Disruption<'_>| {
             other.is_trusted
                 && matches!(
@@ -323,8 +323,8 @@ impl<'a> Queue<'a> {
             || share_service()
     }
 
-    /// Returns whether `blocker` will clear without intervention. That is so if the blocking host
-    /// is out of service only because it is rebooting, or is taking a turn in another rollout.
+    /// Returns whether `blocker` will clear without an operator's help. That is the case if the
+    /// blocking host is out of service only for a reboot or for a running rollout turn.
     fn is_transient(&self, blocker: &Blocker) -> bool {
         let (Blocker::Obstacle(Obstacle::Out { host, .. })
         | Blocker::LastInstance {

@@ -124,12 +124,11 @@ impl<'a> Safety<'a> {
             .or_else(|| self.check_redundancy(waiter))
     }
 
-    /// Returns whether `other.host` is waiting for a failed service that the turn `planned` would
-    /// repair.
+    /// Returns whether `other.host` cannot get a turn until the turn `planned` has repaired a
+    /// failed service.
     ///
-    /// `other.host` is out of service, so it would normally count towards the `at-once` limit and
-    /// could delay `planned`. In this case it must not count, or the two hosts would wait for each
-    /// other forever.
+    /// If so, `other.host` must not count towards the `at-once` limit, even though it is out of
+    /// service. Counting it could make the two hosts wait for each other forever.
     fn awaits_repair(&self, other: &Disruption<'a>, planned: &Disruption<'a>) -> bool {
         let list_waiting = || {
             self.state
@@ -195,9 +194,9 @@ impl<'a> Safety<'a> {
             return None;
         }
 
-        // Count the other hosts that are out of service. That normally includes hosts whose
-        // services are still coming back after a drain (`is_return`). Skip those if this host is
-        // coming back too, because two such hosts could wait for each other forever.
+        // Count the other hosts that are out of service. If this host is returning from a drain
+        // (`is_return`), ignore other returning hosts, because two returning hosts could otherwise
+        // wait for each other forever.
         let is_returning = own.iter().any(Disruption::is_return);
         let mut hosts = BTreeSet::new();
         others
@@ -210,8 +209,8 @@ impl<'a> Safety<'a> {
             .map(to_blocker)
     }
 
-    /// Returns whether the host of `disruption` counts as out of service when the request `waiter`
-    /// is checked against its `at-once` limit.
+    /// Returns whether `disruption.host` counts towards `waiter`'s `at-once` limit on hosts that
+    /// are out of service.
     pub(super) fn uses_capacity(&self, disruption: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
         let is_same_rollout = disruption.is_in_rollout_of(&waiter.planned);
         let is_exempt = match disruption.kind {
@@ -247,9 +246,10 @@ impl<'a> Safety<'a> {
         disruption.hook.is_some() && self.state.rollouts.values().any(has_both)
     }
 
-    /// Returns whether the failed hook `broken` may have caused an undetected outage of a service
-    /// that `waiter` would also disrupt. An outage goes undetected if the service has no announcer.
-    /// If this returns true, the failed host can count towards the `at-once` limit of `waiter`.
+    /// Returns whether the failed hook `broken` may have taken down a service that `waiter` would
+    /// also disrupt, without the leader noticing. The leader cannot see the outage of a service
+    /// that has no announcer. As a precaution, the failed host can then count towards the `at-once`
+    /// limit of `waiter`.
     fn may_hide_outage(&self, broken: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
         if broken.is_in_rollout_of(&waiter.planned) {
             return broken
@@ -295,9 +295,9 @@ impl<'a> Safety<'a> {
                     return None;
                 }
 
-                // No other instance can take over now, so `planned` must wait for one to recover.
-                // Find the instance that is likely to recover first, so that the blocker can name
-                // its host to the operator.
+                // No other instance can take over the traffic, so the `planned` turn, drain or
+                // reboot must wait for one to recover. Find the instance that is likely to recover
+                // first, to tell the operator which host is awaited.
                 let peers = self
                     .list_peers(planned, service)
                     .filter(|peer| peer.instance.health.is_remembered());
@@ -347,13 +347,12 @@ impl<'a> Safety<'a> {
             return None;
         }
 
-        // Also check the instances that this turn has already withdrawn. They still get traffic if
-        // the load balancer's hook failed to apply the withdrawal, for example because no backend
-        // was left.
+        // Also check the instances that this turn has already withdrawn. A load balancer keeps
+        // sending them traffic if its hook failed to apply the withdrawal.
         //
-        // Do so only if the service now has another healthy instance. Without one, the load
-        // balancer's hook keeps failing until this turn ends, so waiting for that hook would
-        // deadlock.
+        // Skip a withdrawn instance if its service has no other healthy instance. The load
+        // balancer's hook may then be failing because no backend is left. It would recover only
+        // after this turn, so waiting for it would deadlock.
         let is_in_turn = planned
             .hook
             .is_some_and(|hook| hook.participant.has_turn() && !hook.participant.is_broken());
@@ -377,12 +376,11 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns a blocker if `waiter` would disrupt a service, and it is still unknown whether that
-    /// service is redundant. Two announced instances do not prove redundancy, because one may be a
-    /// former primary that has not noticed its demotion.
+    /// Returns a blocker if `waiter` would disrupt a service whose redundancy is still unknown.
     ///
-    /// The turn must wait until health checks show whether both instances work at the same time. If
-    /// the turn broke an instance before then, the failure could be mistaken for a normal failover.
+    /// Two announced instances may be redundant, or one may be a former primary that has not
+    /// noticed its demotion. `waiter` must wait until health checks tell these cases apart. If it
+    /// broke a redundant instance before then, the failure could be mistaken for a normal failover.
     fn check_redundancy(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
         let planned = &waiter.planned;
         let is_undecided = |instance: &ServiceInstance| {
@@ -469,7 +467,8 @@ impl<'a> Safety<'a> {
     }
 
     /// Returns whether the service key `key` appears to come from another host that is still being
-    /// set up. Such an instance is not relied on to take over traffic during `planned`.
+    /// set up. The `planned` turn, drain or reboot must not rely on that instance to take over
+    /// traffic.
     ///
     /// All of these conditions must hold:
     ///
@@ -499,9 +498,9 @@ impl<'a> Safety<'a> {
         })
     }
 
-    /// Returns whether `disruption` keeps the service instance `peer` from taking over traffic
-    /// during the `planned` turn, drain or reboot. This can be true even while `peer` is still
-    /// announced.
+    /// Returns whether `disruption`, such as a turn or reboot on `peer.host`, makes the service
+    /// instance `peer` unavailable. If so, `planned` cannot rely on `peer` to take over traffic,
+    /// even if `peer` is still announced.
     fn takes_out(
         &self,
         disruption: &Disruption<'a>,
@@ -512,11 +511,11 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Avoid a deadlock: count `peer` as available if the hook on its host is still waiting for
-        // a turn behind `planned.host`. The two hosts would otherwise wait for each other.
+        // Count `peer` as available if the hook on its host cannot run until `planned.host` has
+        // finished. The two hosts would otherwise wait for each other forever.
         //
-        // `planned.host` always goes first if it has yet to roll back a failed change
-        // (`is_broken`), because it may retry the rollback at any time.
+        // In particular, that hook must wait if `planned.host` has yet to roll back a failed change
+        // (`is_broken`), because the rollback may be retried at any time.
         let is_waiting = disruption
             .hook
             .is_some_and(|hook| hook.participant.request.is_some())
@@ -529,13 +528,14 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Count `peer` as unavailable if `disruption` affects it. A failed hook (`Broken`) is a
-        // disruption because it may retry its rollback at any time. Count such a hook only if at
-        // least one of these holds:
+        // Count `peer` as unavailable if `disruption` affects it.
         //
+        // A failed hook (`Broken`) can take `peer` down at any time by retrying its rollback. But
+        // `affects` may only be guessing: it assumes that a hook without a `services` setting
+        // affects every service on the host. So count a failed hook only if one of these holds:
+        //
+        // - The hook has a `services` setting.
         // - The hook is in the same rollout as `planned`.
-        // - The hook has a `services` setting. Without one, `affects` assumes every service on the
-        //   host.
         // - The hook has already taken `peer` down.
         let has_disrupted_peer = disruption
             .hook
@@ -580,11 +580,11 @@ impl<'a> Safety<'a> {
     }
 }
 
-/// Returns whether to consider the health of the service instance `member` when deciding if the
-/// `planned` turn, drain or reboot may begin.
+/// Returns whether the health of the service instance `member` matters for the `planned` turn,
+/// drain or reboot.
 ///
-/// Only instances on other hosts count. An instance that is known only from an unauthenticated
-/// source counts only if its host is in the same rollout as `planned`.
+/// Only instances on other hosts matter. If an instance is known only from an unauthenticated
+/// source (`is_unproven`), its host must also be in the same rollout as `planned`.
 fn is_peer(member: &Member<'_>, planned: &Disruption<'_>) -> bool {
     let is_in_rollout = || {
         planned

@@ -115,9 +115,9 @@ impl KeysFile {
         warnings
     }
 
-    /// Returns `key` up to and including its first component that starts with `_`, which v2 hides
-    /// from listings. Looks only below the prefix that the keys file declares. Returns `None` if
-    /// there is no such component.
+    /// Returns the outermost hidden path that contains `key`, such as `/app/_a` for `/app/_a/b`. In
+    /// v2, a name that starts with `_` is hidden from listings. Only the names below the keys
+    /// file's declared prefix count.
     fn find_hidden_path<'k>(&self, key: &'k str) -> Option<&'k str> {
         let prefix = list_parents(key).find(|path| self.prefixes.contains_key(*path))?;
         list_parents(key).chain([key]).find(|path| {

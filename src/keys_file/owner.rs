@@ -42,7 +42,8 @@ fn name_repository(root: &Path) -> Option<String> {
     }
 
     let config = read(&git.join("config"))?;
-    // Keep only the URL's last path component, because its user info and query string can contain credentials.
+    // Keep only the last path component, because the URL's user info and query string can contain
+    // credentials.
     let url = find_origin(&config).or(git.to_str())?.split('?').next()?;
     let mut names = url
         .rsplit(['/', ':', '@'])

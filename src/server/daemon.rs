@@ -173,10 +173,10 @@ impl Observed {
         }
     }
 
-    /// Waits until the daemon's `role` or `expired` (its notice of an expired certificate) differs
-    /// from that in `known`.
+    /// Waits until the daemon's status differs from `known` in its role or in its notice of an
+    /// expired certificate.
     ///
-    /// On a worker, this function wakes only when the route to the members changes. The caller must
+    /// A worker rechecks its status only when its route to the members changes. The caller must
     /// therefore also check periodically for expired certificates.
     async fn changed(&mut self, known: &Status, tls: &Tls) {
         loop {
@@ -343,7 +343,7 @@ struct Status {
     /// change of `role`, a change here does not trigger a status update, because the index changes
     /// with every write.
     progress: String,
-    /// When the server's certificate expired, if it has.
+    /// The expiry time of the server's certificate, or `None` if it has not expired.
     expired: Option<Timestamp>,
     has_leader: bool,
 }
@@ -426,8 +426,8 @@ fn describe_member(view: &AppliedState) -> Status {
 
 /// Returns a warning that names the initial voters that have not joined, if any.
 ///
-/// The warning also tells the operator to stop etcd on those hosts. After a migration to oxetcd, a
-/// leftover etcd has no leader, so its clients time out.
+/// If the cluster is migrating from etcd, those hosts may still run etcd. The warning tells the
+/// operator to stop it, because a leftover etcd has no leader and its clients time out.
 pub(super) fn describe_absent(store: &Store) -> Option<String> {
     let names = store.name_missing_voters().join(", ");
     (!names.is_empty()).then(|| {
@@ -435,7 +435,6 @@ pub(super) fn describe_absent(store: &Store) -> Option<String> {
     })
 }
 
-/// The current configuration, and how to reload it.
 struct Reload<Read> {
     current: MemberConfig,
     /// The inodes and ctimes of the certificate files at startup, used to detect their replacement.

@@ -14,7 +14,8 @@ const DAMAGE: &str = "the store differs from that of most members at the same in
 /// The interval between checks of whether this member's store differs from the majority's.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs [`wait_for_damage`] in a task, which finishes only if this member must be replaced.
+/// Spawns [`wait_for_damage`]. The task finishes only if this member must be replaced because its
+/// store differs from the majority's.
 pub(super) fn watch_for_damage(
     handle: &Handle,
     membership: &Membership,

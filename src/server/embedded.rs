@@ -1,4 +1,5 @@
-//! A single-member cluster without ports, which another service embeds to store its data.
+//! A single-member cluster that listens on no ports. The discovery service runs it in-process to
+//! store its data.
 
 use std::sync::Arc;
 

@@ -23,10 +23,10 @@ pub(super) fn start(
     leader: watch::Receiver<Option<Member>>,
 ) {
     let (connector, reloads) = if let Some(managed) = &tls.managed {
-        // Forward requests with this host's certificate, which gives them this host's rights.
-        // Remote clients cannot gain those rights, because a standby with managed TLS forwards only
-        // requests from its local Unix socket. (It cannot check whether a remote client is
-        // enrolled.)
+        // Forward requests with this host's certificate, so they run with this host's rights. That
+        // is safe, because only requests from the local Unix socket are forwarded. A standby with
+        // managed TLS forwards nothing for remote clients, since it cannot check whether they are
+        // enrolled.
         let mut connector = managed.tls.connector.clone();
         connector.is_required = true;
         (connector, None)

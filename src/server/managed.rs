@@ -39,7 +39,8 @@ pub(super) struct ManagedTls {
 }
 
 impl ManagedTls {
-    /// Derives the certificates and reads the roles file. Returns `None` on a worker, or without `-tls managed`.
+    /// Derives this host's certificates from the cluster's `secrets`, and reads the roles file.
+    /// Returns `None` on a worker, or without `-tls managed`.
     pub(super) fn open(config: &MemberConfig, secrets: &Secrets) -> Result<Option<Self>, Failure> {
         if !config.managed.is_on || config.proxy.is_some() {
             return Ok(None);
@@ -74,8 +75,8 @@ impl ManagedTls {
     }
 
     /// Turns on access control for managed TLS, with the roles in `self.roles`, and waits until
-    /// this member has applied that change. Does nothing if managed TLS has already turned on
-    /// access control, and it is still on. This method is cancel-safe.
+    /// this member has applied that change. Does nothing if access control is already on and was
+    /// set up by managed TLS. This method is cancel-safe.
     pub(super) async fn secure(&self, service: &Service) -> Result<(), Failure> {
         let is_secured = || service.applied().store.is_secured();
         while !is_secured() {
@@ -166,7 +167,7 @@ pub(super) fn is_recorded(prepared: &PreparedMember) -> bool {
         || entries.any(|entry| entry.kind == EntryKind::Command && is_host_change(&entry.data))
 }
 
-/// Fails unless the options turn managed TLS on, or explicitly turn it off. Call this for a member
+/// Requires an explicit choice for managed TLS (on or off) in the options. Call this for a member
 /// whose cluster uses managed TLS.
 ///
 /// Without this check, losing the systemd drop-in that sets `-tls` would silently leave the

@@ -58,7 +58,6 @@ const WITHDRAWAL_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Maximum wait for a leadership transfer at shutdown. It must be shorter than the systemd unit's `TimeoutStopSec`.
 const TRANSFER_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// The running parts of a member: its Raft driver, its peer listener and its background tasks.
 pub(super) struct Member {
     running: Running,
     handle: Handle,
@@ -229,8 +228,7 @@ impl Member {
     }
 
     /// Starts the tasks that publish this member's `-v3-addr` URL and `client_urls` to the cluster.
-    /// Client URLs are published only if there are several, because the member list already holds
-    /// one.
+    /// A single client URL is not published, because the member list already contains it.
     pub(super) fn announce_urls(&mut self, v3_url: Option<String>, client_urls: Vec<String>) {
         let service = Service::new(self.handle(), V3Limits::default());
         let id = self.identity.id;
@@ -489,8 +487,8 @@ fn peers(
     )
 }
 
-/// Returns the callback with which the leader handles followers' messages about workers. A message
-/// either relays workers' check-ins, or asks whether a worker has stopped checking in.
+/// Returns the callback with which the leader tracks whether workers are alive. Followers use it to
+/// report which workers they have heard from, and to ask whether a worker has gone silent.
 fn handle_presence(service: Arc<Service>) -> PresenceHandler {
     Arc::new(move |request| service.handle_presence(request))
 }

@@ -252,8 +252,8 @@ impl Server {
             registering.abort();
         }
 
-        // Do not drop a removed member until the shutdown is complete, because dropping it would
-        // unlock the data directory.
+        // If this member was removed from the cluster, keep its `Member` value alive until the
+        // shutdown is complete. Dropping the value would unlock the data directory.
         let mut removed = None;
         let member = match self.role {
             Role::Member(member) => Some(member),
@@ -394,8 +394,8 @@ impl Server {
 
     /// Turns a removed member into a standby, and moves its data into a subdirectory.
     ///
-    /// A cluster that was formed from etcd 3's options or data follows etcd 3 instead: the removed
-    /// member stops, and its data stays in place.
+    /// If the cluster was formed from etcd 3's options or data, the member stops instead and leaves
+    /// its data in place, as in etcd 3.
     fn leave(&mut self) -> Result<(), Failure> {
         let member = match std::mem::replace(&mut self.role, Role::None) {
             Role::Member(member) => member,

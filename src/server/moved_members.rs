@@ -50,7 +50,8 @@ impl Search {
         })
     }
 
-    /// Starts a task that searches for members whenever there is no leader, and reports their addresses to `inbox`.
+    /// Starts a task that searches for members whose addresses have changed. The task searches only
+    /// while there is no leader, and reports the addresses that it finds to `inbox`.
     pub(super) fn start(self, handle: &Handle, inbox: &Inbox) -> JoinSet<()> {
         let mut searching = JoinSet::new();
         searching.spawn(self.run(handle.clone(), inbox.clone()));

@@ -87,11 +87,11 @@ impl OtherClusters {
 
     /// Detects that this member and a configured peer have each founded a cluster, although they
     /// should share one. Runs only while this member's cluster is unused and has no other members,
-    /// so that it can be given up without loss.
+    /// because only then can that cluster be abandoned without loss.
     ///
-    /// Returns a failure if the peer's cluster has more members or, as a tiebreak, if the peer's
-    /// address sorts before this member's. This member then stops, and joins the peer's cluster at
-    /// its next start.
+    /// Returns a failure if this member must yield: the peer's cluster has more members or, in a
+    /// tie, the peer's address sorts first. This member then stops, and joins the peer's cluster
+    /// when it is restarted.
     async fn watch_rivals(&self) -> Option<Failure> {
         let others = self.spec.list_others([], &self.config.peers);
         let own_address = peer_address(&self.spec.peer_url).ok()?.to_string();
@@ -173,12 +173,12 @@ impl OtherClusters {
         WARNING_INTERVAL
     }
 
-    /// Watches for connections from another cluster while this cluster has only one member. Returns
-    /// a failure if this member should stop and join the other cluster.
+    /// Detects whether this cluster was founded by accident. Acts only while the cluster has one
+    /// member. Returns a failure if this member should stop and join its original cluster.
     ///
-    /// This detects a cluster that was founded by accident, because a member was reinstalled while
-    /// all its peers were down. When those peers come back, they still connect to that member's
-    /// address.
+    /// A reinstalled member may found a new cluster if all its peers are down. When the peers come
+    /// back, they still connect to that member's address. This function therefore watches for
+    /// connections from another cluster.
     async fn watch_callers(&self) -> Option<Failure> {
         let mut callers = self.access.port.foreign_members();
         loop {

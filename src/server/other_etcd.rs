@@ -10,13 +10,13 @@ use crate::host::Failure;
 use crate::host::systemd::sandbox::DATA_DIRECTORY;
 use crate::wal::find_replaced;
 
-/// The environment variable with the path of a file that lists the data directories of upstream
-/// etcd on this host. `check` reads the list to find data that oxetcd would ignore.
+/// The environment variable that names a file listing the data directories of upstream etcd on this
+/// host. `check` uses the list to refuse a start that would leave etcd's data unimported.
 const LIST: &str = "OXETCD_OTHERS_LIST";
 
-/// The environment variable that names the data directory of an upstream etcd on this host.
-/// oxetcd's package sets the variable only if that etcd ran more recently than oxetcd. `check` can
-/// then refuse to start oxetcd with its own, older data.
+/// The environment variable that names the data directory of an upstream etcd on this host. The
+/// package sets it only if that etcd ran more recently than oxetcd. oxetcd's own data is then
+/// older, so `check` can refuse to start.
 const NEWER: &str = "OXETCD_NEWER_DATA";
 
 /// Fails if an existing etcd on this host has data that oxetcd would ignore when started with the

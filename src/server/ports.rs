@@ -91,7 +91,7 @@ fn explain_bind(error: &io::Error, flag: &str) -> String {
     }
 
     let bind_flag = match flag.strip_suffix("-addr") {
-        // Suggest `flag` itself, because it has no companion option such as `-bind-addr`.
+        // Suggest `flag` itself, because there is no separate option for its listen address.
         None | Some("-metrics") => flag.to_owned(),
         Some("-v3") => "-bind-addr".to_owned(),
         Some(prefix) => format!("{prefix}-bind-addr"),

@@ -1,4 +1,5 @@
-//! The program `etcd`: reads its configuration, acts on it, and reports the outcome.
+//! The entry point of the `etcd` program. Depending on its options, it starts the daemon or runs a
+//! one-off action, such as checking the configuration.
 
 use std::process::ExitCode;
 

@@ -81,9 +81,8 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
 /// Restores the hook and service statuses from the member's last run. Returns a future that saves
 /// them in the data directory whenever they change.
 ///
-/// Nothing is saved below cluster version 4, because the host may still be downgraded to a release
-/// that does not know the status file. An unknown file keeps that release from starting if the
-/// directory holds no member data.
+/// Saves nothing below cluster version 4, so that the host can still be downgraded. An older
+/// release would refuse to start if it found this unknown file in a directory without member data.
 pub(super) fn keep_statuses(
     reporter: Arc<Reporter>,
     disk: RealDisk,
@@ -122,7 +121,8 @@ pub(super) fn keep_statuses(
 /// sends the full report when the report changes, or when the member asks for it.
 pub(super) struct WorkerReports {
     reporter: Arc<Reporter>,
-    /// The address of the last polled member, and the `HEARTBEAT_HEADER` of its response.
+    /// The address of the last polled member, and its reply in `HEARTBEAT_HEADER`. The reply says
+    /// whether the member needs this worker's full report.
     polled: watch::Sender<Option<(Address, Option<HeaderValue>)>>,
 }
 

@@ -46,7 +46,7 @@ enum SyncError {
 }
 
 impl Standby {
-    /// Creates a running standby. `stop` must be the sender for the stop signal in `policy`.
+    /// Creates a running standby. `stop` must be the sending half of the channel `policy.stop`.
     pub fn new(
         prepared: Box<PreparedStandby>,
         policy: ConnectionPolicy,
@@ -71,7 +71,7 @@ impl Standby {
     /// Creates a temporary standby, which runs while this host's damaged member is being replaced.
     /// The standby redirects clients to the leader, and never tries to join.
     ///
-    /// `stop` must be the sender for the stop signal in `policy`.
+    /// `stop` must be the sending half of the channel `policy.stop`.
     pub fn of_damaged(
         name: String,
         members: &MemberList,
@@ -95,7 +95,7 @@ impl Standby {
         self.leader.subscribe()
     }
 
-    /// Returns the handler that serves the client port while this host is a standby.
+    /// Returns the handler for the client port, which redirects most requests to the leader.
     pub fn client_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Client, self.pages.clone())
     }
@@ -105,7 +105,8 @@ impl Standby {
         Endpoint::Standby(Port::Monitoring, self.pages.clone())
     }
 
-    /// Returns the handler that serves the peer port while this host is a standby.
+    /// Returns the handler for the peer port. A standby has no peer endpoints, so the handler
+    /// responds with 404.
     pub fn peer_endpoint(&self) -> Endpoint {
         Endpoint::Standby(Port::Peer(PeerPages::Standby), self.pages.clone())
     }
@@ -176,8 +177,8 @@ impl Standby {
 async fn sync(standby: &mut PreparedStandby) -> Result<(), SyncError> {
     let cluster = standby.members.cluster;
 
-    // Try each member with this host's own URL scheme before the recorded scheme. The cluster may
-    // have turned TLS on or off since the URLs were recorded.
+    // Try the members' URLs with this host's own scheme (HTTP or HTTPS) first, and then as they
+    // were recorded. The cluster may have turned TLS on or off since the URLs were recorded.
     let tls = standby.spec.peer_url.starts_with("https://");
     let recorded = contacts(standby);
     let own_scheme = recorded.iter().map(|address| address.clone().with_tls(tls));

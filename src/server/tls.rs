@@ -187,8 +187,8 @@ impl Tls {
         Ok(prepared)
     }
 
-    /// Returns when the first of the client and peer certificates expired, or `None` if neither has
-    /// expired.
+    /// Returns the time at which the client or peer certificate expired, or `None` if neither has.
+    /// If both have expired, returns the earlier time.
     pub(super) fn find_expired(&self) -> Option<Timestamp> {
         let expiries = [&self.client, &self.peer]
             .into_iter()

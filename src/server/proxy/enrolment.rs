@@ -87,8 +87,8 @@ struct Record {
     endorsements: BTreeSet<String>,
     /// The id of the last join token used, to detect that the worker was given a new token.
     ///
-    /// Only a new token resets `cas` to the CA that the token names. An old token must not do so at
-    /// each restart, because the members may have retired its CA.
+    /// A new token resets the trusted CAs (`cas`) to the CA that the token names. A restart with
+    /// the same token must leave `cas` alone, because the members may have retired that CA since.
     token: Option<ShortId>,
 }
 
@@ -145,9 +145,9 @@ impl Enrolment {
             && record.token != Some(claims.id)
         {
             record.token = Some(claims.id);
-            // Trust only the CA named in the new join token, and forget the earlier CAs. The
-            // cluster's secret may have been replaced because it was stolen. With an earlier CA,
-            // the thief could pose as a member and receive the new token.
+            // Trust only the CA named in the new join token, because an earlier CA may belong to a
+            // stolen cluster secret. The thief could use that CA to pose as a member and receive
+            // the new token.
             record.cas = vec![claims.ca];
         }
 
@@ -186,7 +186,6 @@ impl Enrolment {
         }
     }
 
-    /// Returns the name that the worker enrols under.
     pub(super) fn name(&self) -> &str {
         &self.record.name
     }
@@ -344,8 +343,9 @@ impl Enrolment {
         self.send(connect(address, &self.tls).await?, None).await
     }
 
-    /// Sends this worker's enrolment request over `connection`, which is not shared with other
-    /// requests. A member answers on an unshared connection even if the worker is not enrolled.
+    /// Sends this worker's enrolment request over a dedicated `connection`. Unlike the connection
+    /// that the worker's other requests share, a dedicated one works even if the worker is not
+    /// enrolled.
     async fn send(
         &self,
         mut connection: Connection,
@@ -403,8 +403,8 @@ impl Enrolment {
     }
 }
 
-/// Parses the response to a check-in. Fails if the server neither accepted nor refused the worker,
-/// for example because the server is not a member.
+/// Parses the response to a worker's request to enrol or to stay enrolled. Fails if the server
+/// neither accepted nor refused the worker, for example because the server is not a member.
 fn read_verdict(status: StatusCode, body: &[u8]) -> io::Result<Verdict> {
     let verdict: Verdict = serde_json::from_slice(body).unwrap_or_default();
     if status.is_success() || status.is_client_error() {

@@ -94,8 +94,8 @@ impl Placement {
         Some(home)
     }
 
-    /// Schedules an early retry of this worker's switch back to its preferred member. Called just
-    /// before the switch, in case it fails.
+    /// Schedules another attempt, after a short delay, to switch this worker back to its preferred
+    /// member. Called in advance, in case the current attempt fails.
     pub(super) fn retry_soon(&mut self) {
         self.next_attempt = Some(Instant::now() + jitter(self.busy_delay.next_delay()));
     }

@@ -13,9 +13,9 @@ use crate::cluster::Address;
 use crate::membership::client::list_reasons;
 use crate::net::liveness::Freshness;
 
-/// How long a search for a healthy member waits for each further response, once an unhealthy member
-/// has responded. Without this limit, an unresponsive member would prolong the search and delay the
-/// next health check.
+/// The timeout for each further response in a search for a healthy member. It applies once an
+/// unhealthy member has responded, so that an unresponsive member cannot delay the next health
+/// check.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
 /// The lowest store index of a recovered or restored cluster. A recovery or restore makes the index
@@ -34,7 +34,6 @@ pub(super) enum NoRoute {
     },
 }
 
-/// The state of one search for a healthy member, including fallback candidates and errors.
 pub(super) struct Search<'a> {
     poller: Poller<'a>,
     asked: Vec<Address>,

@@ -56,8 +56,8 @@ const RECORD_VERSION: u64 = 1;
 /// The background task that chooses the member to which a worker or standby forwards requests.
 pub(in crate::server) struct Tracker {
     pub(in crate::server) upstream: Arc<Upstream>,
-    /// The directory in which the member list is saved. `None` on a standby, which saves the list
-    /// itself.
+    /// The directory in which a worker saves the member list. `None` on a standby, where the
+    /// `standby` module saves the list instead.
     directory: Option<DataDir>,
     peers: Vec<Address>,
     /// On a standby, the current leader, which is polled instead of `peers`. `None` on a worker.
@@ -68,20 +68,20 @@ pub(in crate::server) struct Tracker {
     /// ignored.
     sources: u32,
     recorded: Value,
-    /// Whether this process has reached its cluster since it started. From then on, the process
-    /// switches to a cluster with another ID only if a recovery or restore created that cluster.
-    /// This prevents a switch to an empty cluster that a reinstalled host has founded.
+    /// Whether this process has reached its cluster since it started. Once it has, it accepts a
+    /// different cluster ID only if a recovery or restore created that cluster. Without this rule,
+    /// it could switch to an empty cluster that a reinstalled host has founded.
     is_pinned: bool,
     /// Whether the last check found a healthy member.
     is_healthy: bool,
     placement: Placement,
     /// The last poll response from the member that currently receives the forwarded requests.
     last: Option<Polled>,
-    /// The last time at which `check` found a healthy member, or allowed a poll of the `-peers`
-    /// addresses. The next such poll must wait until `PEERS_INTERVAL` after this time.
+    /// The start of the current `PEERS_INTERVAL`, which rate-limits polls of the `-peers`
+    /// addresses. Reset whenever `check` finds a healthy member or allows one of those polls.
     ///
-    /// This rate limit applies only once the cluster has been reached, and is lifted if all known
-    /// members are gone.
+    /// The rate limit applies only after the cluster was first reached, and only while some known
+    /// member still seems to be running.
     members_verified: Instant,
     /// The reason why enrolment failed. If set, it is reported as the cause when no member is
     /// usable.
@@ -92,7 +92,7 @@ pub(in crate::server) struct Tracker {
 }
 
 impl Tracker {
-    /// Creates the tracker for a proxy, starting from the member list saved by the previous run, if
+    /// Creates a worker's tracker. It starts from the member list that the previous run saved, if
     /// any.
     pub(super) fn new(
         config: &MemberConfig,
@@ -362,8 +362,9 @@ impl Tracker {
         // Poll the current member once more before switching, because it may just have recovered
         // from a stall or an election.
         //
-        // Add an outer `timeout`, because `poll_healthy` waits beyond `LAST_CHANCE` as long as the
-        // member answers other requests. Even a member without a quorum can answer some.
+        // Enforce the time limit `LAST_CHANCE` with an outer `timeout`. `poll_healthy` on its own
+        // keeps waiting while the member answers other requests, which even a member without a
+        // quorum can do.
         let polling = poller.poll_healthy(in_use, Freshness::Recent, LAST_CHANCE);
         let recovered = timeout(LAST_CHANCE, polling).await.ok().flatten();
         Ok(recovered.unwrap_or(found))
@@ -401,9 +402,8 @@ impl Tracker {
             return Ok(member);
         }
 
-        // No known member is healthy, so try the `-peers` addresses next. That opens new
-        // connections, so while a known member is still running, do it only when the rate limit
-        // allows (`asks_peers`).
+        // No known member is healthy, so try the `-peers` addresses next. Polling them opens new
+        // connections, so it is rate-limited (`asks_peers`) as long as any known member is running.
         //
         // Count a member with a stalled connection as running, because polling it through `-peers`
         // would only time out again.

@@ -34,12 +34,12 @@ impl Bystanders {
         }
 
         let records = by_client.entry(host.clone()).or_default();
-        // A recorded failure keeps the client's hook from retrying the same values. Forget the
-        // failure if the hook has restarted (`seen` is 0), so that an operator can force a retry by
-        // restarting the hook.
+        // If the client's hook has restarted (`seen` is 0), forget its recorded failure, so that it
+        // may retry the same values.
         //
-        // The usual way to retry, `etcdctl rollout resume`, changes only replicated records. A
-        // client's records exist only in this member's memory.
+        // This gives the operator a way to force a retry. `etcdctl rollout resume` cannot do so: it
+        // changes the replicated records, but a client's records exist only in this member's
+        // memory.
         if request.seen == 0 {
             records.rollouts.remove(&group);
         }

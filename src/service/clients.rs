@@ -57,9 +57,11 @@ impl Service {
                 cas: tls.cas().iter().map(P256Key::id).collect(),
             },
             replaces: None,
-            // Clusters below version 5 refuse a change that has `terms`, so normally send that
-            // field only from version 5 on (`has_key_details`). Always send it if the client has an
-            // expiry. A refusal is then better than enrolling a client that never expires.
+            // Send `terms`, which carries the client's expiry, if the cluster supports it
+            // (`has_key_details`). A cluster below version 5 refuses a change that has `terms`.
+            //
+            // If an expiry was requested, send `terms` in any case. A refusal is better than
+            // enrolling a client that never expires.
             terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
                 time,
                 expiry,

@@ -20,8 +20,8 @@ use crate::membership::reports::Reports;
 /// runs. On a timeout the drain proceeds, and the leader adds the services later.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The maximum wait with `DrainMode::Wait`. It must stay well below 30 s, which is the request
-/// timeout of older clients.
+/// The maximum time for which a member retries a blocked drain with `DrainMode::Wait`. It must stay
+/// well below 30 s, which is the request timeout of older clients.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -91,8 +91,8 @@ impl Service {
         Ok(response)
     }
 
-    /// Begins or ends a drain. If `reports` is given, the host's reported services are recorded, so that they count as down
-    /// when other hosts ask for a turn.
+    /// Begins or ends a drain. If `reports` is given, the drain records which services the host
+    /// runs. Those services then count as down when other hosts request a turn.
     pub(crate) async fn drain(
         &self,
         host: String,
@@ -174,8 +174,9 @@ impl Service {
 
     /// Lists the services that `host` last reported, for inclusion in a drain or similar request.
     ///
-    /// Returns an empty list from cluster version 6 on. The rollout coordinator then reads the
-    /// services from the host's report, and checks the host's permissions itself.
+    /// Returns an empty list from cluster version 6 on (`has_coordinator`). The request then needs
+    /// no list, because the rollout coordinator itself reads the host's report and checks the
+    /// host's permissions.
     pub(super) fn list_reported_services(
         &self,
         reports: &Reports,

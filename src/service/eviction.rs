@@ -18,8 +18,8 @@ use crate::host::log_limit::RepeatFilter;
 use crate::store::Store;
 use crate::util::tick::wait_for_tick;
 
-/// The interval at which the leader removes the rollout and drain records of revoked hosts and of
-/// enrolled clients. Clients do not take turns, but release 0.2.0 created records for them.
+/// The interval at which the leader removes stale rollout and drain records, such as those of
+/// revoked hosts. See `keep_evicting`.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Service {
@@ -133,9 +133,9 @@ impl Service {
             self.change_records(change).await?;
         }
 
-        // Free the reboot lock if a revoked worker holds it. Ignore other kinds of holder:
-        // `is_revoked` needs the name under which a host enrolled, and only workers take the lock
-        // under that name.
+        // Free the reboot lock if a revoked worker holds it. Check only workers, because revocation
+        // applies to the name under which a host enrolled, and only workers take the lock under
+        // that name.
         let is_revoked_worker = |holder: &RebootHolder| {
             holder.is_worker
                 && holder

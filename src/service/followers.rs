@@ -104,10 +104,9 @@ fn find_progress(
         let mut behind = list_followers(store, &sender, &heard.report, is_behind);
         behind.retain(|follower| follower.follows(store, query.api, &query.key));
 
-        // If the index of the key's last change (`changed_at`) is no longer in the history,
-        // `is_behind` has used `query.index`, which may be higher. A hook can have applied the
-        // change without ever reaching that index, so do not wait for hooks that report being up to
-        // date.
+        // If the history does not show when the key changed, do not wait for hooks that report
+        // being up to date. `is_behind` has then fallen back to `query.index`, which may be later
+        // than the change. A hook can apply the change without ever reaching that index.
         if changed_at.is_none() {
             behind.retain(|follower| !follower.is_idle);
         }

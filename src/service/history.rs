@@ -124,9 +124,9 @@ impl Service {
         let command = Arc::new(command);
 
         for attempt in 0..=ATTEMPTS_MAX {
-            // Applying the command saves its result in the store, so each iteration first looks
-            // there for the result of an earlier attempt. If there is none, validate the command
-            // before proposing it, to keep a refused command out of the Raft log.
+            // Look for the result of an earlier attempt, which the store saves when it applies the
+            // command. If there is none, validate the command before proposing it, to keep a
+            // refused command out of the Raft log.
             let command = Arc::clone(&command);
             let trial = self.search(move |store| match store.find_order_result(command.token) {
                 None => store.check_order(&command).map(|()| None),

@@ -1,4 +1,5 @@
-//! Lists the key prefixes from which hosts load hook definitions, and whether guests or workers can write to them.
+//! Lists the key prefixes from which hosts load hook definitions, and whether workers or
+//! unauthenticated clients can write below those prefixes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -229,9 +229,11 @@ impl Service {
             .unwrap_or_default()
     }
 
-    /// Returns the name and enrolment of the host with this public key. Fails if the key is unknown
-    /// or no longer valid, if the host has none of the cluster's current CA certificates, or if
-    /// access control is off.
+    /// Returns the name and enrolment of the host with this public key. Fails in these cases:
+    ///
+    /// - The key is unknown or no longer valid.
+    /// - Access control is off.
+    /// - The host's enrolment lists none of the cluster's current CAs.
     pub(crate) fn find_host(&self, key: KeyId) -> Result<(String, Enrolment), HostError> {
         let hosts = self.hosts();
         let (name, host) = hosts.find_record(key)?;
@@ -262,8 +264,8 @@ impl Service {
     }
 
     /// Wakes the callers of [`Service::wait_for_withdrawal`] whenever a host may have lost access,
-    /// so that they can close its connections. A host can lose access when its rights are removed,
-    /// its TLS key expires, or the cluster's secrets change.
+    /// so that they can close that host's connections. A host can lose access when its rights are
+    /// removed, its TLS key expires, or the cluster's secrets change.
     ///
     /// Returns immediately if managed TLS is off.
     pub(crate) async fn follow_withdrawals(self: Arc<Self>) {
@@ -326,9 +328,9 @@ impl Service {
         let time_as_leader = self.find_time_as_leader();
         let now = Instant::now();
 
-        // Ignore the request unless this member is the leader. If a follower recorded relayed
-        // worker check-ins, it would later relay them again. The leader timestamps check-ins on
-        // arrival, so they would seem more recent than they are.
+        // Accept relayed worker check-ins only on the leader. A follower would record them as new
+        // and relay them again, which would make the workers seem more recently active than they
+        // are.
         if time_as_leader.is_zero() {
             return false;
         }
@@ -346,8 +348,8 @@ impl Service {
         }
     }
 
-    /// Returns whether the leader confirms that the host enrolled with the public key `key` has
-    /// stopped checking in.
+    /// Asks the leader whether an enrolled host has stopped checking in. `key` is the ID of the
+    /// host's TLS key.
     async fn is_silent(&self, key: KeyId) -> Result<bool, HostError> {
         let request = Presence::IsSilent(key);
         let sending = self.registrar()?.administration.send_presence(&request);
@@ -497,8 +499,8 @@ impl Service {
             expiry,
         } = self.verify_join_token(token.as_deref().unwrap_or_default())?;
 
-        // Perform a linearizable read, so that this member's host records are current. This also
-        // keeps a deposed leader from using stale records.
+        // Wait until this member has applied all committed writes, so that its host records are
+        // current. Even a leader needs this, because it may have been deposed.
         self.barrier().await?;
 
         let holder = self

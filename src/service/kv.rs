@@ -75,10 +75,10 @@ impl Service {
             };
             let Some((check, redaction)) = permit else {
                 let rules = self.applied().store.access_hash();
-                // If the access rules have changed since the previous attempt, return that
-                // attempt's `RulesChanged` error instead of `Denied`, so that the client resends
-                // the request. Its credentials may be valid: if the old rules allowed anonymous
-                // writes, they may never have been checked.
+                // If the access rules have changed since the previous attempt, return
+                // `RulesChanged` instead of `Denied`, so that the client resends the request. Its
+                // credentials may be valid but unchecked, if the old rules allowed anonymous
+                // writes.
                 let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };

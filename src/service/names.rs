@@ -12,12 +12,12 @@ use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, Rollou
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The longest that the daemon holding a turn must be silent before it is presumed dead. This limit
-/// applies only to requests that take no service down.
+/// The cap on `required_silence` in `fence_copies`, for requests that take no service down.
 ///
-/// A sender with the holder's host name may be a restart of the holder, or a clone. To rule out a
-/// clone, a request normally proceeds only if the holder has been silent since the sender started.
-/// Without this limit, one late message from the holder could block the request indefinitely.
+/// A rollout request can come from one daemon while another daemon with the same host name holds
+/// the turn. The sender may be the restarted holder, or a clone. To rule out a clone, the holder
+/// must normally have been silent for the sender's whole uptime. Without the cap, one late message
+/// from the holder could block the sender indefinitely.
 const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The margin for clock skew and delays when `predates_turn` checks whether a daemon started before
@@ -112,8 +112,8 @@ pub(super) async fn fence_copies(
 
     let uptime = host.instance.map_or(Duration::ZERO, |sender| sender.uptime);
     let required_silence = match condition {
-        // Another daemon with the sender's host name holds the turn. It is presumed to have exited
-        // once it has been silent for long enough.
+        // The turn belongs to `holder`, another daemon with the sender's host name. Choose how long
+        // `holder` must be silent before it is presumed to have exited.
         //
         // Require the shortest silence if the sender has an unfinished change on disk. The sender
         // is then most likely the same host after a daemon restart, not a clone.

@@ -108,8 +108,8 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
                 });
 
         let host = ReportedHooks {
-            // Do not conclude that the host has stopped reporting if this member was itself down
-            // recently. It may simply have missed the host's heartbeats.
+            // Trust a host's silence only if this member has been available for long enough. A
+            // member that was down recently may simply have missed the host's heartbeats.
             is_silent: heard.is_silent() && reports.can_judge_silence(),
             hooks: hooks.collect(),
             source,
@@ -129,8 +129,9 @@ impl ObservedFleet {
             return None;
         }
 
-        // `key` is normalized, so it could be a v2 key, or a v3 key with or without a leading
-        // slash. Try each form that exists in the store.
+        // Normalization has stripped the keyspace and the leading slash from `key`. The original
+        // could be a v2 key, or a v3 key with or without the slash. Try each form that exists in
+        // the store.
         let absolute = format!("/{key}");
         let spellings = [(Api::V2, &*absolute), (Api::V3, &*absolute), (Api::V3, key)];
         let follower = spellings

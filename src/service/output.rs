@@ -129,8 +129,8 @@ async fn add_output(
         return;
     }
 
-    // Withhold the output unless the caller may read all of the hook's keys. For a caller without
-    // that permission, `halt.state`, the digest of those keys, has already been cleared.
+    // Withhold the output unless the caller may read all of the hook's keys. If the caller may not,
+    // an earlier permission check has cleared `halt.state`, the digest of those keys.
     if halt.state.is_empty() {
         halt.is_output_withheld = true;
         return;
@@ -156,9 +156,9 @@ async fn add_output(
 /// Returns the output of a hook's failed step, followed by the lines from the systemd journal.
 /// Returns `None` if both are empty.
 fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
-    // The systemd journal is meant for root, unless the hook shares its output with `show-output:
-    // readers`. The calling code checks for root, but with access control off everyone passes that
-    // check. In that case, show the journal only if the hook shares its output.
+    // The systemd journal is meant only for root, unless the hook sets `show-output: readers`. With
+    // access control on, the calling code enforces that. With access control off, everyone counts
+    // as root, so require the setting.
     let shows_journal = store.access().enabled || output.is_for_readers;
     let journal = if shows_journal || output.journal.is_empty() {
         &output.journal
@@ -191,8 +191,8 @@ fn find_reported(
     let mut output = hook.failure.as_ref()?.output.clone();
 
     // `is_for_readers` shows the output to anyone who may read the hook's keys, instead of only to
-    // root. Honour it only if the failure report was authenticated (`is_proven`). That report says
-    // which keys the hook has, and a local user could otherwise have forged the list.
+    // root. The list of those keys comes from the host's failure report, which a local user could
+    // forge. So keep the flag only if that report was authenticated (`is_proven`).
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

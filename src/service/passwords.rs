@@ -199,7 +199,8 @@ impl Passwords {
         true
     }
 
-    /// Returns a keyed 128-bit digest of a password, which is unpredictable without this process's secret keys.
+    /// Returns a keyed 128-bit digest of a password. Only this process knows the hash keys, so
+    /// others cannot predict the digest.
     fn digest(&self, password: &str) -> [u64; 2] {
         self.keys.each_ref().map(|key| key.hash_one(password))
     }

@@ -115,10 +115,10 @@ impl Lock {
             ttl: None,
         }];
 
-        // Also delete the holder's `Note`, the key that stores its host name. That key's path is
-        // built from the holder's machine id, which anyone who can write the lock can forge. Check
-        // that the normalized path still ends in the id, so that `../` in an id cannot get another
-        // key deleted.
+        // Also delete the holder's `Note`, the key that stores its host name. The key's path
+        // contains the holder's machine id, and anyone with write access to the lock can forge that
+        // id. Check that the normalized path still ends in the id, so that an id with `../` cannot
+        // delete another key.
         let note = Path::parse(&Note::key(&holder.machine_id)).ok();
         let note = note.filter(|path| path.name() == holder.machine_id);
         if let Some(path) = note
@@ -150,8 +150,8 @@ pub(super) fn holds_reboot_lock(store: &Store, host: &str) -> bool {
 
 /// Reads the reboot lock of every group, in the order in which to release them.
 ///
-/// The default group comes last. Releasing its lock also deletes the key with the holder's host
-/// name, which is needed to find that host in the other locks.
+/// The default group comes last, because releasing its lock also deletes the holder's `Note`. Locks
+/// list only machine IDs, so that note is needed to find the host by name in the other locks.
 fn read_locks(store: &Store) -> impl Iterator<Item = Lock> {
     let directory = store.peek(&format!("{DIRECTORY}/groups"));
     let groups = directory.map(|found| found.with_hidden(true).listing(false, store.clock()).nodes);

@@ -36,9 +36,8 @@ impl Service {
         Ok(list_visible(&self.read_latest().await?, caller, &[]))
     }
 
-    /// Lists the rollouts and drains that the caller may see, as [`Service::list_records`] does.
-    /// For each prefix in `query.prefixes` that the caller may read, also lists the rollouts whose
-    /// keys overlap that prefix.
+    /// Lists the rollouts and drains that the caller may see. A rollout is visible if the caller
+    /// may read one of its keys, or may read an entry of `query.prefixes` that overlaps its keys.
     ///
     /// For each visible rollout in `query.probe`, first asks the hosts to confirm that they are up
     /// to date. Does not wait for their confirmations.
@@ -94,12 +93,12 @@ impl Service {
         Ok(host_drains)
     }
 
-    /// Catches up with the leader if this member's rollout and drain records are older than
-    /// `after`, the last revision that the client has seen. If they are not, returns at once, even
-    /// without a quorum.
+    /// Waits for this member to catch up with the leader, if the client has seen a newer revision
+    /// (`after`) of the rollout and drain records than this member has. Without such a lag, returns
+    /// at once and needs no quorum.
     ///
-    /// Call this before [`Service::wait_for_drains`], which would otherwise return stale records on
-    /// a lagging member.
+    /// Call this before [`Service::wait_for_drains`], so that a lagging member does not return
+    /// stale records.
     pub(crate) async fn catch_up_with(&self, after: u64) -> Result<(), RecordError> {
         if after > self.records_revision() {
             self.barrier().await?;
@@ -197,10 +196,10 @@ impl Service {
                 };
                 for key in keys.iter().filter(|key| !is_fully_readable(key)) {
                     check_gap(&store, group.api, key, gap)?;
-                    // `gap` says what the hook lacks permission to read: for example, a watched key
-                    // itself (`Key`) or the keys below it (`Below`). A hook reports only one `gap`
-                    // even if it watches several keys, so `gap` may not describe this `key`. Check
-                    // both possibilities.
+                    // `check_gap` refuses the request if the hook may have missed keys for lack of
+                    // read permission. A hook that watches several keys reports only one `gap` for
+                    // all of them, so it is unknown what is unreadable here. Check both `key`
+                    // itself and the keys below it.
                     if keys.len() > 1 {
                         check_gap(&store, group.api, key, Gap::Key)?;
                         check_gap(&store, group.api, key, Gap::Below)?;
@@ -270,10 +269,9 @@ impl Service {
             .to_queue(&|below| store.list_announced(below))
             .queue_status(host, group);
 
-        // The queue may have moved since `response.verdict` was decided, so `queue_status` could
-        // contradict a `Wait` verdict. Derive `queue_status.place` from the verdict to keep the
-        // response consistent. An outdated `place` is harmless, because the host's next long poll
-        // corrects it at once.
+        // Derive `queue_status.place` from a `Wait` verdict, so that the two agree even if the
+        // queue has moved since the verdict was decided. An outdated `place` is harmless, because
+        // the host's next long poll corrects it at once.
         if let Verdict::Wait(obstacle) = &response.verdict
             && !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
         {
@@ -424,8 +422,10 @@ pub(super) fn to_origin(store: &Store, caller: &Principal, services: &[String]) 
     }
 }
 
-/// Normalizes the key lists in `hook` before they are written to the Raft log. Also empties
-/// `hook.services`, and returns the former contents.
+/// Normalizes the key lists in `hook` before they are written to the Raft log.
+///
+/// Takes the service keys out of `hook.services` and returns them, because the Raft log stores them
+/// in `StepOrigin` instead.
 fn normalize(hook: &mut HookFacts, group: &Group) -> Vec<String> {
     hook.keys.retain(|key| *key != group.key);
     hook.keys.sort();

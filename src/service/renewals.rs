@@ -55,8 +55,9 @@ impl Service {
             let encoded = codec::encode_key_renewals(&command);
             let written = self.handle.write_encoded(encoded).await?;
 
-            // If the write failed, report that no key was renewed. It fails only if the access
-            // rules changed after the renewals were authorized.
+            // If the store rejected the command, leave `indices` unchanged, so that no key is
+            // reported as renewed. This happens only if the access rules changed after the renewals
+            // were authorized.
             if let Ok(Outcome::Transaction(outcome)) = &written.result {
                 let results = command.renewals.iter().zip(&outcome.results);
                 for (position, (renewal, event)) in positions.into_iter().zip(results) {

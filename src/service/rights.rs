@@ -188,7 +188,6 @@ fn needed(command: &Command, is_directory: bool) -> Option<(Need, Absent)> {
 }
 
 impl Redaction {
-    /// Removes from a result what the caller may not see.
     pub(super) fn redact(
         self,
         result: Result<Outcome, Error>,

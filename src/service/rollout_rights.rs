@@ -13,11 +13,11 @@ use crate::fleet::report::table::HeardReport;
 use crate::fleet::rollout::{Gap, Group, ListedRollout, Obstacle, Overview, Refusal, StepTrust};
 use crate::store::{Path, Store};
 
-/// Lists the rollouts that the caller may see. `prefixes` holds the key prefixes that the caller
-/// has asked about, if any.
+/// Lists the rollouts that the caller may see. A rollout is visible in either of these cases:
 ///
-/// A rollout is visible if the caller may read one of its keys. It is also visible if its keys
-/// overlap an entry of `prefixes` that the caller may read.
+/// - The caller may read one of the rollout's keys.
+/// - The caller has asked about a prefix (in `prefixes`) that it may read, and one of the rollout's
+///   keys is at, above or below that prefix.
 pub(super) fn list_visible(
     store: &Store,
     caller: &Principal,
@@ -241,12 +241,12 @@ pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Prin
     }
 
     if let Some(host) = store.hosts().get(&report.name) {
-        // This name belongs to an enrolled host, which authenticates its reports. An
-        // unauthenticated report therefore predates the enrolment, so reject it if access control
-        // is on.
+        // If access control is on, reject an unauthenticated report under an enrolled host's name.
+        // An enrolled host authenticates its reports, so this report must predate the enrolment.
         //
-        // Treat `is_proven == None` as authenticated. Such a report was relayed by a member of an
-        // older release, which authenticates enrolled hosts but does not record the result.
+        // Treat `is_proven == None` as authenticated. It means that a member of an older release
+        // relayed the report. Those members authenticate enrolled hosts, but do not record the
+        // result.
         let is_own = is_open || heard.is_proven != Some(false);
         let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
         let identity = Arc::new(host.enrolment.identity.clone());

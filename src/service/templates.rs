@@ -155,8 +155,8 @@ fn may_see(store: &Store, caller: &Principal, inputs: &TemplateInputs) -> bool {
 /// Removes the template warnings in `hosts` that could reveal key names to an unauthorized
 /// `caller`.
 ///
-/// `inputs.keys` lists the hook's watched keys. A warning that mentions one of them is kept only if
-/// `caller` may read that key, and everything that the hook watches below it.
+/// A warning that mentions a watched key is kept only if `caller` may read everything that the hook
+/// watches at or below that key.
 fn hide_unreadable_names(
     store: &Store,
     caller: &Principal,

@@ -26,18 +26,19 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Reporting the status at once would wake all waiting hosts after every turn.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
-/// The interval at which a member checks whether a long-polling hook should resend its last rollout
-/// request. The member prompts the resend by ending the poll.
+/// The interval at which a member checks whether to end a hook's long poll, which makes the hook
+/// resend its last rollout request.
 ///
-/// A resend may get a different response if the leader is lost, or if the rollout records, the
-/// access rules or the cluster version have changed.
+/// The member does so if that request could now get a different response: the leader is lost, or
+/// the rollout records, the access rules or the cluster version have changed.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The target interval between non-urgent rollout requests to one member, counted over all hooks.
+/// The target interval between the rollout requests that hooks resend to one member, counted over
+/// all hooks.
 ///
-/// After the rollout records change, the member ends each hook's long poll, and the hook resends
-/// its request. That is not urgent if the hook's own record is unchanged. The member then spreads
-/// the load, by keeping the poll open for at least `STEP_SPACING` times the number of open polls.
+/// When the rollout records change, the member makes each hook resend its request, by ending the
+/// hook's long poll. To spread the load, it delays this for a hook whose own record is unchanged.
+/// That hook's poll stays open for at least `STEP_SPACING` times the number of open polls.
 const STEP_SPACING: Duration = Duration::from_millis(300);
 
 /// The pending long polls with which hooks and reboots wait for their turn. The list needs no size
@@ -51,8 +52,8 @@ pub(super) struct TurnWatchers {
 struct TurnWatcher {
     host: String,
     watch: TurnWatch,
-    /// The request that is ahead of this host in the queue, and the time at which it first blocked
-    /// this host.
+    /// The queued request that must go before this host's request, and since when it has blocked
+    /// this host. `PRECEDENCE_DELAY` is measured from that time.
     preceded: Option<(Obstacle, Instant)>,
     response: Option<oneshot::Sender<QueueStatus>>,
 }
@@ -227,8 +228,9 @@ impl Service {
     }
 
     /// Responds to the long poll of each host whose status in the rollout queue has changed.
-    /// Returns true if there were open polls and the queue is not empty. The caller then repeats
-    /// this check periodically.
+    ///
+    /// Returns whether the caller must recheck periodically. That is the case if there were open
+    /// polls and the queue is not empty.
     fn update_turn_watchers(&self) -> bool {
         let mut watchers = self.turn_watchers.lock();
         watchers.retain(|watcher| {

@@ -24,7 +24,6 @@ pub(crate) struct WatchRequest {
     pub(crate) since: Option<u64>,
 }
 
-/// The result of starting a v2 watch.
 pub(crate) enum WatchStart {
     /// A single-event watch found its event in the history.
     Found(Arc<Event>),

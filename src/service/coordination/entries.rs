@@ -13,7 +13,8 @@ use crate::fleet::rollout::state::{FleetState, RecordName, RecordUpdate};
 use crate::fleet::rollout::{Change, FleetRequest, RebootRequest, Verdict};
 use crate::store::{FleetDecision, Store};
 
-/// The maximum total size of the records in one log entry. It is well below the limits of the log and the peer protocol.
+/// The maximum total size of the rollout and drain records in one Raft log entry. It is well below
+/// the size limits of the log and the peer protocol.
 const ENTRY_BYTES_MAX: usize = 4 << 20;
 
 /// Converts a decision of the rollout coordinator into Raft log entries. `store` is the state that
@@ -31,12 +32,13 @@ pub(super) fn to_entries(
         return Vec::new();
     };
 
-    // A decision may rely on certain service instances to take over traffic. The store accepts the
-    // decision only if their keys (`required_announcements`) are still announced.
+    // `required_announcements` lists the keys of the service instances that must take over traffic.
+    // The store refuses the decision if any of these keys has vanished by the time that it is
+    // applied.
     //
-    // Leave out any key that `is_announced` cannot find now, because the store would refuse the
-    // decision on every attempt. For example, a key with invalid UTF-8 is never found, because the
-    // conversion to a string has altered it.
+    // Leave out keys that `is_announced` cannot find even in `store`, the state on which the
+    // decision was based. They would make every attempt fail. For example, a key with invalid UTF-8
+    // is never found, because the conversion to a string has altered it.
     let mut required_announcements = decision.required_announcements.clone();
     required_announcements.retain(|key| store.is_announced(key));
 
@@ -64,8 +66,10 @@ pub(super) fn to_entries(
 }
 
 /// Splits an update of the rollout records into parts that fit in `bytes_max`, and gives the parts
-/// consecutive revisions. `decisive` names the records that must take effect together. They are put
-/// last, so that they share the final part.
+/// consecutive revisions.
+///
+/// The records named in `decisive` must take effect together. They are therefore moved to the end
+/// of the update, so that they land in the last part.
 fn split(
     mut update: RecordUpdate,
     decisive: &BTreeSet<String>,

@@ -14,7 +14,8 @@ use crate::store::Store;
 #[derive(Default)]
 pub(super) struct HookCache {
     hooks: HookReports,
-    /// The reports from which `hooks` was built, or `None` if the cache must not be reused.
+    /// The host reports from which `hooks` was built. `observe` rebuilds `hooks` if the current
+    /// reports differ from these, or if this field is `None`.
     heard: Option<Vec<HeardReport>>,
 }
 

@@ -41,11 +41,12 @@ const TICK_PAUSE: Duration = Duration::from_millis(25);
 /// The timeout for collecting host reports from the other members.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The timeout for collecting host reports while a member is unreachable. It is shorter than
-/// `GATHER_TIMEOUT`, because every collection then waits for the full timeout.
+/// The timeout for collecting host reports while a member is unreachable. Every collection then
+/// runs until it times out, so this is shorter than `GATHER_TIMEOUT`.
 const DEGRADED_GATHER_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// How long a request may queue behind other decisions. It is then refused, and its sender retries.
+/// The maximum time that a request waits while the coordinator is busy with other decisions. After
+/// that, the request is refused, and its sender retries.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const NOT_LEADER: Refusal = Refusal::NotLeader { leader: None };

@@ -25,8 +25,9 @@ use crate::membership::coordinator_access::FleetReply;
 /// keeps the host from retrying in a busy loop.
 const NEW_LEADER_PAUSE: Duration = Duration::from_millis(500);
 
-/// Access to the coordinator, which schedules rollouts, drains and reboots. Holds this member's own
-/// coordinator, and a client that forwards requests to the leader's.
+/// A handle to the coordinator, which schedules rollouts, drains and reboots on the leader.
+/// `administration` sends requests to the leader, and `local` handles them while this member is the
+/// leader.
 pub(super) struct Coordination {
     local: Arc<LeaderCoordinator>,
     administration: Administration,

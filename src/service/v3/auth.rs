@@ -49,7 +49,7 @@ impl Restriction {
     }
 }
 
-/// The methods that manage users and roles check no permissions. Code that calls them must check a
+/// This block's methods for managing users and roles do not check permissions. Callers must check a
 /// [`Restriction`] first.
 impl Service {
     /// Verifies a user's password, and returns a token that identifies the user in later calls.
@@ -225,7 +225,8 @@ impl Service {
                 .is_some_and(|paths| rules.enabled || *paths == Permissions::all())
     }
 
-    /// Returns the sorted names of all roles.
+    /// Returns the sorted names of all roles. Below cluster version 4, this includes the implicit
+    /// role `root`.
     pub(crate) fn list_roles(&self) -> Vec<String> {
         let mut roles: BTreeSet<String> = self.rules().roles.keys().cloned().collect();
         if !self.records_root_role() {
@@ -306,10 +307,10 @@ impl Service {
     async fn change(&self, change: Change) -> Result<Header, AdminError> {
         let mut result = self.change_access(change.clone()).await;
         if matches!(result, Err(ServiceError::Store(_))) {
-            // The access rules changed concurrently, so the store has rejected this change, with a
-            // plain-text error. Retry to get a typed error, such as "user exists". The retry
-            // produces one because `change_access` validates the change against the new rules
-            // before proposing it.
+            // The store has rejected the change, because the access rules changed concurrently. Its
+            // error is plain text, but the client needs a typed error, such as "user exists". Retry
+            // to get one: `change_access` now validates the change against the new rules before
+            // proposing it.
             result = self.change_access(change).await;
         }
 

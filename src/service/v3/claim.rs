@@ -1,8 +1,8 @@
 //! Adds one v3 lock or election request to its queue, and waits until the request is first.
 //!
-//! Requests with the same lease share one key in the queue. Each request still writes that key, so
-//! that an abandoned request can later be removed without affecting the others. The `withdrawal`
-//! module explains how.
+//! Requests with the same lease share one key in the queue. Each request writes that key, so each
+//! version of the key identifies one request. The `withdrawal` module uses the versions to remove
+//! an abandoned request without affecting the others.
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -48,10 +48,9 @@ impl Claim {
             };
 
             self.writes.done.clear();
-            // If a request reaches the head of the queue but is too slow to take the lock or
-            // leadership, its key is removed as abandoned (`was_unclaimed`). In that case, loop to
-            // join the queue again, because the client is still waiting. In all other cases,
-            // return.
+            // Rejoin the queue if this request's key was wrongly removed as abandoned
+            // (`was_unclaimed`). That happens if the request reaches the head of the queue, but is
+            // too slow to take the lock or leadership.
             if first.is_some() || !self.queue.was_unclaimed(&key) {
                 return Ok(first);
             }
@@ -80,7 +79,8 @@ impl Claim {
         vec![write, read_own_key, read_head]
     }
 
-    /// Builds a put that creates a new version of the key without changing its value.
+    /// Builds a put that creates a new version of the request's key in the queue, without changing
+    /// its value. The new version shows that the key is still in use.
     fn to_touch(&self) -> Put {
         Put {
             value: Bytes::new(),
@@ -113,9 +113,9 @@ impl Claim {
             } else if position.own.version == 1 {
                 return Ok(Some((position.own, position.header)));
             } else {
-                // The key is first in the queue, but other requests with the same lease have
-                // written it too. If one of them was cancelled, its cleanup could remove the key.
-                // Write the key again to show that it is still in use. Keep its value, which a
+                // This request's key is first in the queue. But requests with the same lease share
+                // one key, and the cleanup of a cancelled request could remove it. Write the key
+                // again to show that it is still in use. Keep its value, which an election's
                 // `Proclaim` call may have updated.
                 last = self.rewrite(caller, &key, self.to_touch()).await?;
             }
@@ -123,8 +123,8 @@ impl Claim {
         Ok(None)
     }
 
-    /// Applies `put` to this call's existing key in the lock or election queue. Returns `None`
-    /// without writing if `key` has since been deleted or recreated.
+    /// Applies `put` to `key`, which this lock or election request already has in the queue.
+    /// Returns `None` without writing if `key` has since been deleted or recreated.
     async fn rewrite(
         &mut self,
         caller: &Principal,

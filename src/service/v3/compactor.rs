@@ -19,7 +19,8 @@ use crate::store::mvcc::Revision;
 /// The maximum interval between periodic compactions. The interval equals the configured retention
 /// period, up to this limit.
 ///
-/// As in etcd, the compactor records the current v3 revision ten times per interval.
+/// To learn which revisions are old enough to compact, the compactor samples the current revision
+/// ten times per interval, as etcd does.
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
 
 /// The minimum interval at which the compactor records the current revision, to learn later which

@@ -104,7 +104,7 @@ pub(crate) struct Observer {
     name: Bytes,
     /// The watch on the election leader's key, or `None` if the leader must be looked up first.
     watches: Option<Watches>,
-    /// Values received from the watch but not yet returned.
+    /// The values that the election's leader has proclaimed, and that `next` has yet to return.
     pending: VecDeque<First>,
 }
 

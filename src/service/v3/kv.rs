@@ -9,7 +9,7 @@ use crate::store::mvcc::{Op, OpResult, Operation, Reply, Revision};
 
 /// The interval at which a call checks whether a compaction has finished freeing old versions.
 const SWEEP_POLL: Duration = Duration::from_millis(10);
-/// The maximum time for which a call waits until a compaction has freed old versions.
+/// The maximum wait for a compaction to finish freeing old key versions.
 const SWEEP_WAIT_MAX: Duration = Duration::from_secs(120);
 
 impl Service {

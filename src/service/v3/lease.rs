@@ -89,8 +89,8 @@ impl Service {
             .await?
             .result?;
 
-        // Report each lease's full TTL, because any lease that still exists was just renewed or
-        // granted.
+        // Report each lease's full TTL as its remaining time, because the TTL has just restarted.
+        // Report 0 for a lease that does not exist.
         let (leases, header) = self.inspect(|applied| Ok(applied.store.leases().clone()))?;
         let read_ttl = |id| leases.get(id).map_or(0, |lease| lease.ttl);
         let ids = renewals.leases.iter();

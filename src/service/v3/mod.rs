@@ -46,9 +46,9 @@ use crate::consensus::{AppliedState, V3Written};
 use crate::store::Store;
 use crate::store::mvcc::{self, Error, Operation, Reply, Revision};
 
-/// How long the cluster must have had no leader before [`Service::try_barrier`] stops waiting for
-/// an election. Requests that use that method are then served at once, from this member's possibly
-/// stale state.
+/// The time without a leader after which [`Service::try_barrier`] returns at once, instead of
+/// waiting for an election. Its callers then serve requests from this member's possibly stale
+/// state.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(1);
 
 /// The revision and Raft term reported in a v3 response.
@@ -73,11 +73,10 @@ impl Service {
         Header::of(&self.applied())
     }
 
-    /// Returns how long this member has been without a leader that serves requests, or `None` if it
-    /// has one.
+    /// Returns how long this member has been without a working leader, or `None` if it has one.
     ///
-    /// Even an elected leader refuses requests unless it reaches a majority of all voters, counting
-    /// the initial voters that have not joined yet.
+    /// A leader counts as working only while it can reach a majority of all voters, including the
+    /// cluster's initial voters that have not joined yet.
     pub(crate) fn leaderless_for(&self) -> Option<Duration> {
         let applied = self.applied();
         let status = &applied.raft_status;
@@ -164,7 +163,7 @@ impl Service {
 }
 
 /// Fails unless `caller` has permission for `operation`. Returns whether the operation might write
-/// a key that the audit log tracks.
+/// a key that the audit log tracks, in which case the write must name its author.
 fn admit(store: &Store, caller: &Principal, operation: &Operation) -> Result<bool, Error> {
     store.authorize(caller, operation)?;
     Ok(store.is_tracked_operation(operation))

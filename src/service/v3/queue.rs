@@ -33,7 +33,8 @@ pub(super) struct Position {
 }
 
 impl Service {
-    /// Executes operations as one transaction, and returns the first key from each of its `N` range reads.
+    /// Executes the operations in `success` as one transaction. They must include `N` range reads.
+    /// Returns the first key that each of those reads has found.
     pub(super) async fn find<const N: usize>(
         &self,
         caller: &Principal,

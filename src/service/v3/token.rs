@@ -108,7 +108,9 @@ impl Tokens {
         is_valid.then_some(Principal::User { name, password })
     }
 
-    /// Returns whether a token is unexpired or was used recently. If so, records this use, which extends the token's life.
+    /// Returns whether a login token is still accepted. An expired token is accepted if its last
+    /// use was at most `idle_max` ago, so this method also records the time of each accepted use.
+    /// It tracks at most `IN_USE_MAX` tokens.
     fn record_use(&self, signature: Vec<u8>, is_unexpired: bool, now: u64) -> bool {
         let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
         let is_recent = |used: u64| now.abs_diff(used) <= self.idle_max;

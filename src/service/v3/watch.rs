@@ -22,13 +22,14 @@ pub(crate) struct Watches {
     stream: WatchStream,
     /// The hash of the access rules under which all watches were last authorized. `None` forces a reauthorization.
     rules: Option<u64>,
-    /// Whether the caller's credentials have ever been valid on this stream. Invalid credentials
-    /// close the stream only if this is set.
+    /// Whether the caller's credentials have ever been valid on this stream.
     ///
-    /// If they were never valid, new watches are refused but the stream stays open. Closing it
-    /// would only make the client reconnect with the same credentials.
+    /// If credentials were valid and become invalid, the stream is closed. If they were invalid
+    /// from the start, the stream stays open and refuses new watches, because the client would only
+    /// reconnect with the same credentials.
     was_valid: bool,
-    /// Responses to send before any further events, at most one per watch.
+    /// The progress notifications and permission denials to send before any further events, at most
+    /// one per watch.
     queued: VecDeque<(WatchResponse, Header)>,
     is_progress_due: bool,
 }

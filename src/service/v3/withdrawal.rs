@@ -47,10 +47,11 @@ use crate::store::{Command, Content, Path, encoding};
 /// request that is still waiting for it must claim it by writing it again.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
 
-/// The TTL of a [`Record`], which marks a lock or election request as abandoned or waiting.
+/// The TTL of the markers ([`Record`]) that show whether a lock or election request is waiting or
+/// was abandoned.
 ///
-/// Requests with the same lease share one key in the queue, and their records show when that key
-/// may be removed. If the records expire first, the key stays until the lease ends.
+/// Requests with the same lease share one key in the queue, and the markers show when none of them
+/// needs the key any more. If the markers expire before then, the key stays until its lease ends.
 const RECORD_TTL: Duration = Duration::from_secs(600);
 
 /// The delay before a queued lock or election request records in the store that it is still waiting
@@ -67,7 +68,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// in the v2 tree under [`WITHDRAWN`].
 #[derive(Clone, Copy)]
 enum Record {
-    /// The lock or election call that wrote this version of the key was abandoned.
+    /// The lock or election call was abandoned. Holds the `version` of the queue key that the call
+    /// wrote.
     Withdrawn(i64),
     /// The lock or election call that wrote this version of the key is still waiting.
     ///
@@ -86,15 +88,15 @@ enum Record {
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) done: Vec<Written>,
-    /// The write in flight. The future yields `None` if the key that this lock or election request
-    /// had in the queue has been deleted.
+    /// The in-flight write to this request's key in the lock or election queue. The future yields
+    /// `None` if that key has been deleted.
     pub(super) pending: Option<BoxFuture<'static, Result<Option<Written>, V3Error>>>,
     /// A guard that delays the member's shutdown, so that an abandoned lock or election call has
     /// time to remove its key from the queue.
     pub(super) stop_delay: Option<StopDelay>,
 }
 
-/// The version of a key in a lock or election queue that one call has written.
+/// The result of a lock or election request's write to its key in the queue.
 #[derive(Clone)]
 pub(super) struct Written {
     pub(super) own: Arc<KeyValue>,
@@ -153,15 +155,17 @@ impl Queue {
     pub(super) async fn record_waiting(&self, kv: &KeyValue) -> Infallible {
         tokio::time::sleep(RECORD_WAITING_AFTER).await;
         loop {
-            // Ignore a failure, because the record is needed only for cleanup. Without the record,
-            // an abandoned key may stay in the queue until its lease ends.
+            // Ignore a failure, because the `Waiting` record is needed only to clean up abandoned
+            // lock or election requests. At worst, their key stays in the queue until its lease
+            // ends.
             let _ = self.record(kv, Record::Waiting(kv.version)).await;
             tokio::time::sleep(RECORD_TTL / 2).await;
         }
     }
 
     /// Returns whether every lock or election call that has written the key `kv` is recorded as
-    /// either abandoned or still waiting. Each version of the key belongs to one call.
+    /// either abandoned or still waiting. Calls with the same lease share one key, and each is
+    /// identified by the key version that it wrote.
     fn has_only_known_calls(&self, kv: &KeyValue) -> bool {
         (1..=kv.version).all(|version| {
             self.is_recorded(kv, Record::Withdrawn(version))
@@ -186,9 +190,9 @@ impl Queue {
                 .await?;
         }
 
-        // Read the key again, to remove it if all the lock or election calls that share it have
-        // been withdrawn. This read must come after `record` above, so that the later of two
-        // concurrent withdrawals sees both.
+        // Read the key again, and remove it if all lock or election calls that share it have been
+        // withdrawn. Do this only after recording this call's withdrawal above. If two calls
+        // withdraw concurrently, the later call then sees both records.
         let Some(Position { own, .. }) = self.locate(&Principal::Root, &last.own).await? else {
             return Ok(());
         };
@@ -214,10 +218,9 @@ impl Queue {
         while let Some(position) = self.locate(&Principal::Root, last).await?
             && position.own.mod_revision == last.mod_revision
         {
-            // Check that an unchanged key really means that nobody holds the lock. A request that
-            // has left a `Withdrawn` or `Waiting` marker cannot take the lock without rewriting the
-            // key. A writer without a marker, such as a client library, can. So remove the key only
-            // if all its writers have left a marker.
+            // Check that every writer of the key has left a `Withdrawn` or `Waiting` marker. Such
+            // writers must rewrite the key to take the lock, so an unchanged key is safe to remove.
+            // Other writers, such as client libraries, may hold the lock without rewriting the key.
             //
             // Keep `are_calls_known` true once it is set, because the markers may expire while the
             // key is still queued.
@@ -247,11 +250,11 @@ impl Queue {
         Ok(matches!(result, OpResult::Txn { succeeded, .. } if succeeded))
     }
 
-    /// Stores `record`, a marker that helps to decide when `kv` may be removed from its lock or
-    /// election queue.
+    /// Stores a marker about a lock or election request, such as that it is still waiting or was
+    /// abandoned. The markers show when the request's key `kv` may be removed from the queue.
     ///
-    /// Returns `Ok` even if the store is full and refuses the marker. Without the marker, a key
-    /// that several requests have shared and abandoned may remain until its lease ends.
+    /// Returns `Ok` even if the store is full and refuses the marker. An abandoned key that several
+    /// requests shared may then remain until its lease ends.
     async fn record(&self, kv: &KeyValue, record: Record) -> Result<(), Refused> {
         let command = Command::Set {
             path: to_path(kv, record),

@@ -117,7 +117,8 @@ pub enum Command {
     /// Apply a write only if its authorization still holds; in particular, the access rules must be
     /// unchanged. This keeps a lagging member from allowing writes under outdated rules.
     Checked {
-        /// The authorization to recheck at apply time.
+        /// The assumptions under which the write was authorized, such as the hash of the access
+        /// rules.
         check: Check,
         /// The command to apply if the authorization still holds.
         command: Box<Command>,
@@ -173,8 +174,8 @@ pub struct Check {
 
 /// The kind of node that must not exist at a write's key when the write is applied.
 ///
-/// The permission that a write needs can depend on whether its key is a value or a directory, and
-/// that may change after the write was authorized.
+/// Values and directories can need different permissions, and another client may replace the node
+/// after the write was authorized.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Absent {
     /// No restriction: the key may hold a value, be a directory or be missing.

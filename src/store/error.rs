@@ -47,7 +47,8 @@ pub enum Code {
     RootReadOnly = 107,
     /// A directory that has children cannot be deleted without `recursive=true`.
     DirectoryNotEmpty = 108,
-    /// Access control denies the request.
+    /// The request lacks credentials that permit it, or has a wrong password. The HTTP status is
+    /// 401.
     Unauthorized = 110,
     /// The request is forbidden regardless of the caller's permissions, such as a write through a
     /// read-only proxy.

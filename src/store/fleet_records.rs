@@ -184,11 +184,11 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the keys, besides `group.key`, that are watched by the hook that halted the rollout.
-    /// Covers both the active halt and any ended halt that is still recorded.
+    /// Lists the additional keys (all but `group.key`) that the failed hook was watching when it
+    /// halted the rollout. Covers the active halt, and any ended halt that is still recorded.
     ///
-    /// Used for a permission check: a halt includes a digest of these keys' values, which only
-    /// users who may read the keys may see.
+    /// The list is for a permission check. A halt includes a digest of these keys' values, so a
+    /// user needs read access to the keys to see the digest.
     pub(crate) fn list_halt_keys(&self, group: &Group) -> Vec<String> {
         match self {
             Self::Legacy(records) => records
@@ -245,7 +245,9 @@ impl FleetRecords {
         }
     }
 
-    /// Adjusts the records after a restore from backup, because hosts may have applied changes that the backup lacks.
+    /// Adjusts the records after a restore from backup. The hosts of each rollout must report their
+    /// state again, because they may have applied changes that the backup lacks.
+    ///
     /// The arguments are the index and revision at which the restored keyspaces resume.
     pub(super) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
         match self {

@@ -8,8 +8,10 @@ use super::mvcc::Revision;
 use super::{History, Store, WallTime};
 
 /// The amount by which a recovery advances the index or revision if it cannot derive the new value
-/// from the wall clock. The jump must exceed the number of lost writes, whose indexes clients may
-/// have seen. It equals a month of writes at 400 per second.
+/// from the wall clock.
+///
+/// Clients may have seen the indexes of lost writes, so the jump must be large enough to avoid
+/// reusing them. This value covers a month of writes at 400 per second.
 const SKIPPED: u64 = 1_000_000_000;
 
 /// The earliest plausible wall-clock time, in microseconds since 1970 (September 2001). A recovery
@@ -24,9 +26,9 @@ const REVISION_ROUNDED: u64 = 100_000_000_000_000;
 /// The epoch for deriving revisions from wall time: the start of 2025, in Unix nanoseconds.
 const REVISION_EPOCH: u64 = 1_735_689_600_000_000_000;
 
-/// The wall-clock time per v3 revision, in nanoseconds. A recovery derives its new revision from
-/// the clock at this rate. The rate keeps revisions below [`REVISION_ROUNDED`], where Lua clients
-/// start to lose precision, until the year 2088.
+/// The number of nanoseconds that count as one v3 revision when a recovery derives its new revision
+/// from the wall clock. At this rate, revisions stay below [`REVISION_ROUNDED`] until the year
+/// 2088.
 const REVISION_NANOS: u64 = 1_000_000_000 / crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The highest value to which a recovery may raise the revision. Snapshots store revisions in 62
@@ -51,15 +53,15 @@ impl Store {
     }
 
     /// Advances the v2 index and the v3 revision after a recovery, so that they exceed any that
-    /// clients have seen. Clears the event history. Returns whether the wall-clock time `now` is
-    /// plausible.
+    /// clients have seen. Also clears the event history.
     ///
-    /// - If it is, the new index is `now` in microseconds. That is high enough because a cluster
-    ///   handles fewer than one write per microsecond, and it still fits exactly in a JSON number.
-    /// - If it is not, the index advances by [`SKIPPED`].
+    /// If the wall-clock time `now` is plausible, sets the index to `now` in microseconds and
+    /// returns true. That index is high enough, because a cluster handles fewer than one write per
+    /// microsecond. It also fits exactly in a JSON number. If `now` is implausible, adds
+    /// [`SKIPPED`] to the index and returns false.
     ///
-    /// Also treats the hosts of each rollout as applying a change until they report again, because
-    /// the recovered data may lack changes that they have begun.
+    /// The hosts of each rollout then count as holding a turn until they report again, because they
+    /// may have begun changes that the recovered data lacks.
     pub(crate) fn skip_to(&mut self, now: WallTime) -> bool {
         let micros = now.as_nanos() / 1000;
         // Distrust an implausibly early time, because a host without a real-time clock starts near 1970.
@@ -89,12 +91,13 @@ impl Store {
         choose_revision(current, self.read_wall_clock(), now.as_nanos())
     }
 
-    /// Returns the number of IDs to skip before the first audit record. Returns 0 unless the
-    /// cluster was restored or recovered.
+    /// Returns how many IDs to skip when the audit log starts. Returns 0 unless the cluster was
+    /// restored or recovered.
     ///
-    /// A backup taken below cluster version 5 has no audit log. The original cluster may later have
-    /// been raised to version 5 and issued audit IDs, which must not be reused. The number to skip
-    /// is derived from `self.index`, which a restore sets to the wall time in microseconds.
+    /// A backup taken below cluster version 5 has no audit log. But the original cluster may have
+    /// reached version 5 after the backup, and issued IDs that must not be reused. Their number is
+    /// unknown, so the result is based on the time of the restore. That time is read from
+    /// `self.index`, which a restore sets to the wall time in microseconds.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
         (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
     }

@@ -40,9 +40,9 @@ impl Store {
         };
 
         let mut changed = self.clone();
-        // Release 0.2.0 updated only a role's v2 paths, so the role's v3 ranges may be out of date.
-        // Let an operator repair the ranges by repeating the change: if the v2 paths already
-        // reflect `change`, skip `change_rules`, and update only the v3 ranges.
+        // If the role's v2 permissions already reflect `change`, update only its v3 ranges. An
+        // operator can thus repeat a change to repair ranges that are out of date because release
+        // 0.2.0 updated only the v2 permissions.
         let created = !self.access.has_paths_of(change) && changed.change_rules(change)?;
         (changed.set_permissions(role, ranges)).map_err(|_| Refusal::TooMany)?;
         *self = changed;

@@ -38,7 +38,8 @@ impl Store {
             return Ok(());
         };
 
-        // From cluster version 2 on, the quota alarm allows a write that does not grow the tree. Other alarms still apply.
+        // From cluster version 2 on, ignore the quota alarm for a write that does not grow the v2
+        // tree. Other alarms can still block the write.
         if alarm == Alarm::Quota && self.version >= ClusterVersion::V2 && !self.would_grow(command)
         {
             match self.write_stop_ignoring(|alarm| alarm == Alarm::Quota) {
@@ -69,7 +70,8 @@ impl Store {
         trial.execute(command, &mut Vec::new()).is_ok() && trial.tree.bytes() > self.tree.bytes()
     }
 
-    /// Returns the response for a command that changes no key. The event is not published, and the index does not advance.
+    /// Returns a placeholder event, as the response to a command that changes no key. Watches do
+    /// not receive this event, and the store index does not advance.
     pub(super) fn no_change_response(&self, action: Action) -> Event {
         Event {
             action,

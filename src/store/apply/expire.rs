@@ -11,7 +11,7 @@ pub const EXPIRE_MAX: usize = 1000;
 
 impl Store {
     /// Removes up to `EXPIRE_MAX` nodes whose deadline has passed, the earliest first. Each removal
-    /// is a separate change.
+    /// produces its own event.
     pub(super) fn expire(&mut self, events: &mut Vec<Arc<Event>>) {
         for _ in 0..EXPIRE_MAX {
             let due = self.tree.next_deadline();

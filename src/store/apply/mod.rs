@@ -232,8 +232,9 @@ impl Store {
     /// false if:
     ///
     /// - The access rules have changed since the command was authorized.
-    /// - The key is now a kind of node that needs a different permission (`check.absent`). For
-    ///   example, a TTL update was authorized for a value, but the key has become a directory.
+    /// - The key has become the kind of node that `check.absent` rules out. For example, a TTL
+    ///   update was authorized for a value, but the key is now a directory, which needs a different
+    ///   permission.
     fn still_allows(&self, check: Check, command: &Command) -> bool {
         let node = || command.path().and_then(|path| self.tree.get(path));
         let is_absent = match check.absent {

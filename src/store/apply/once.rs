@@ -27,7 +27,8 @@ impl Store {
                 .is_some_and(|receipt| receipt.fingerprint == fingerprint(command))
     }
 
-    /// Applies a command once per idempotency key. A repeated request gets the first response, and changes nothing.
+    /// Applies a command once per idempotency key. A repeated request changes nothing. It gets the
+    /// original response if that is still cached.
     pub(super) fn apply_once(
         &mut self,
         key: &Bytes,

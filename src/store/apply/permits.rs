@@ -126,9 +126,9 @@ impl Store {
         match change {
             PermitChange::Put(permit) => {
                 let before = self.permits.by_id.insert(permit.id, permit.clone());
-                // The state `Etcd3Incomplete` means that the cluster is still waiting for some of
-                // its initial voters. End that state if this join permit is new, because the leader
-                // issues new permits only once that wait is over.
+                // Leave `Etcd3Incomplete`, the state in which some initial voters have yet to join,
+                // if this is a new join permit. The leader issues new permits only after it has
+                // stopped waiting for those voters.
                 if before.is_none() && self.permits.origin == Origin::Etcd3Incomplete {
                     self.permits.origin = Origin::Etcd3;
                 }
@@ -146,9 +146,9 @@ impl Store {
         }
     }
 
-    /// Marks the cluster as formed once a majority of its initial voters has joined, which lets the
-    /// members serve clients. Applies only to a cluster that was started from etcd 3's options or
-    /// data.
+    /// Marks the cluster as formed once a majority of its initial voters has joined. The members
+    /// serve no clients until then. Applies only to a cluster that was started from etcd 3's
+    /// options or data.
     fn update_origin(&mut self) {
         let is_voter = |id| self.permit(id).is_none() && !self.stays_learner(id);
         let joined = self.members().filter(|member| is_voter(member.id)).count();

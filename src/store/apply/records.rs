@@ -27,7 +27,6 @@ impl Store {
         }
     }
 
-    /// Returns the rollouts and drains.
     pub(crate) fn records(&self) -> &FleetRecords {
         &self.records
     }
@@ -134,9 +133,9 @@ impl Store {
         })
     }
 
-    /// Stores a decision of the rollout coordinator. Refuses an outdated decision, for example if
-    /// the rollout records have changed since it was made, or if it was not made in `term`, the
-    /// Raft term of its log entry.
+    /// Stores a decision of the rollout coordinator. `term` is the Raft term of the decision's log
+    /// entry. Refuses an outdated decision, for example if it was made in another term, or if the
+    /// rollout records have changed since.
     ///
     /// The store index advances only if the decision undoes a key change.
     pub(super) fn apply_decision(

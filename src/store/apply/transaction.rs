@@ -11,8 +11,9 @@ const RESULTS_BYTES_MAX: usize = 32 << 20;
 
 /// The maximum number of nodes that one transaction may delete recursively.
 ///
-/// Without a limit, a client could overload the members by repeating a transaction that deletes a
-/// large tree and then fails. Each failure would restore the tree for the next attempt.
+/// Without a limit, a client could overload the members with a transaction that deletes a large
+/// tree and then fails. A failed transaction leaves the tree intact, so the client could repeat the
+/// expensive deletion indefinitely.
 const REMOVED_MAX: usize = 1_000;
 
 impl Store {

@@ -20,9 +20,9 @@ impl AuditLog {
             let head = hash::bytes(&encode_head(self));
             let records = hash::numbers([head, keys, administration, routine]);
 
-            // `proofs` records which values have an authenticated author. Leave it out of the hash
-            // while it is empty. At cluster version 5 it is always empty, so that version's hash is
-            // unaffected.
+            // Hash `proofs`, the record of which values have an authenticated author, only if it
+            // has entries. Cluster version 5 has none, so its hash stays compatible with older
+            // releases.
             match self.proofs.each_ref().map(Proofs::hash) {
                 [None, None] => records,
                 [v2, v3] => hash::numbers([records, v2.unwrap_or(0), v3.unwrap_or(0)]),
@@ -178,8 +178,8 @@ fn encode_head(log: &AuditLog) -> Bytes {
         }
     }
 
-    // Omit the section of secret prefixes if it is empty. It is always empty below cluster version
-    // 6, so those clusters keep their snapshot format.
+    // Write the secret prefixes only if there are any. This keeps the snapshot format unchanged
+    // below cluster version 6, where no prefix can be secret.
     let has_secrets = log
         .head
         .prefixes

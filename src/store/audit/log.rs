@@ -24,8 +24,8 @@ pub(super) const RECORDS_MAX: usize = 10_000;
 /// limits `KnownPrefixes::owners`, which records the keys file that manages each prefix.
 pub(super) const PREFIXES_MAX: usize = 4096;
 
-/// Number of recent commands whose results are kept, so that a retried command is not applied
-/// twice.
+/// The number of recent `HistoryCommand`s, such as applies and undos, whose results are kept so
+/// that a retry is not executed again.
 const RESULTS_MAX: usize = 4096;
 
 /// The audit records of one `RecordClass`, ordered by ID. They are stored encoded, so that the
@@ -54,7 +54,7 @@ pub(super) struct KnownPrefixes {
     pub(super) secret: PrefixSet,
 }
 
-/// The audit settings of key prefixes, and the results of recent commands, which are kept to
+/// The audit settings of key prefixes, and the results of recent commands. The results are kept to
 /// recognize retries. Only a [`HistoryCommand`](super::HistoryCommand) changes this state.
 #[derive(Clone, Default)]
 pub(super) struct AuditHead {

@@ -162,9 +162,9 @@ impl Store {
                 let restored = diff.before.as_ref().map(StoredKey::from_value);
                 match compare(diff.key.clone(), current, restored) {
                     Some(inverse) => keys.push(inverse),
-                    // The original change created this key, and the key has since gained a TTL or a
-                    // lease. `compare` returned `None` because it treats a key that expires as
-                    // missing. Report a conflict instead of removing the key.
+                    // The change to undo created this key, and the key has since gained a TTL or a
+                    // lease. Report that as a conflict instead of removing the key. (`compare`
+                    // found nothing to remove, because it ignores keys that expire.)
                     None if diff.before.is_none() => changed.push(diff.key),
                     // Include this key although its value stays the same. The original change
                     // rewrote the key only to mark its value as written by an authenticated user.
@@ -251,7 +251,7 @@ impl Store {
         prefixes
     }
 
-    /// Returns a prefix that would be empty after the change in `record`, if any.
+    /// Returns a prefix whose keys would all be removed by the change in `record`, if there is one.
     fn find_emptied(&self, record: &AuditRecord) -> Option<String> {
         let prefixes = self.find_prefixes(record);
         let removed = list_removed(&record.keys);

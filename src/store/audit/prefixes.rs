@@ -50,7 +50,8 @@ impl PrefixSet {
         self.starts.get(self.count_up_to(key)).map(String::as_bytes)
     }
 
-    /// Adds a prefix, replacing the prefixes nested in it. Returns false if the set already covers it.
+    /// Adds `prefix` to the set, and removes the prefixes below it. Returns false without a change
+    /// if the set already has `prefix` or one of its ancestors.
     pub(super) fn insert(&mut self, prefix: &str) -> bool {
         if self.find_enclosing(prefix).is_some() {
             return false;

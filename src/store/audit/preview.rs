@@ -117,10 +117,9 @@ impl Store {
                 }
 
                 if record.undoes.is_some() {
-                    // An undo only restores an earlier value, so leave `key` in `unresolved` until
-                    // the loop reaches the record that first wrote the value. In case that record
-                    // is not found, provisionally attribute `key` to the `etcdctl apply` file that
-                    // owns its prefix.
+                    // An undo only restores an earlier value, so keep searching older records for
+                    // the one that wrote that value. As a fallback, attribute `key` to the `etcdctl
+                    // apply` file that owns its prefix.
                     let file = known.find_file(&key.to_text(), 0);
                     owners.extend(file.map(|file| (key.clone(), file.to_owned())));
                 } else {

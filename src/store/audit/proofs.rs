@@ -29,8 +29,8 @@ pub(super) struct Proofs {
     hash: u64,
 }
 
-/// A key's state before and after a write other than `apply` or `undo`. The two states may be
-/// equal.
+/// A key's state before and after an ordinary write (not `etcdctl apply` or `undo`). The write may
+/// have left the key unchanged.
 pub(super) struct WrittenKey {
     pub(super) key: ByteString,
     pub(super) before: Option<StoredKey>,
@@ -77,9 +77,9 @@ impl Proofs {
 }
 
 impl Store {
-    /// Returns whether the version `stored` of `key` is known to have an authenticated author.
-    /// Always returns false for a version with a TTL or a lease, because the audit log does not
-    /// track those.
+    /// Returns whether an authenticated caller is known to have written `stored`, a version of
+    /// `key`. Always returns false if that version has a TTL or a lease, because the audit log does
+    /// not track expiring keys.
     pub(super) fn is_proven(&self, api: Api, key: &[u8], stored: &StoredKey) -> bool {
         let proven = self.audit.proofs[api as usize].versions.get(key);
         !stored.is_temporary && proven == Some(&stored.modified)
@@ -91,9 +91,9 @@ impl Store {
         self.has_coordinator() && self.access.enabled && *caller != Principal::Anonymous
     }
 
-    /// Lists the keys in `record` whose current value is known to have been written by an
-    /// authenticated user. Call this before changing the keys. If an undo later restores their
-    /// values, it uses the list to mark them as authenticated again.
+    /// Lists the keys in `record` whose current value is known to come from an authenticated user.
+    /// Call this before changing the keys. A later undo uses the list to decide which restored
+    /// values count as authenticated.
     pub(super) fn list_proven(&self, record: &AuditRecord) -> BTreeSet<ByteString> {
         let keys = record.keys.iter().map(|diff| &diff.key);
         keys.filter(|key| self.has_proven_value(record.api, key))
@@ -123,8 +123,9 @@ impl Store {
         }
     }
 
-    /// Records for each written key whether its value has an authenticated author, which hosts
-    /// require for hook definitions. Used for writes other than `apply` and `undo`.
+    /// Records for each key in `written` whether its value has an authenticated author. Hosts run a
+    /// hook that is defined in a key only if the author was authenticated. Used for writes other
+    /// than `apply` and `undo`.
     ///
     /// Returns the keys whose previous value had an authenticated author, so that an undo can
     /// restore that status along with the value.

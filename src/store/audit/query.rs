@@ -15,7 +15,7 @@ use crate::store::{Path, Store};
 
 const DEFAULT_LIMIT: usize = 100;
 
-/// Maximum number of keys listed when a record is shown without values.
+/// The maximum number of keys listed when an audit record is shown without values.
 const NAMED_MAX: usize = 10;
 
 /// A summary of an audit record, without values, for the leader's log output.
@@ -122,7 +122,7 @@ impl Store {
         entry
     }
 
-    /// Returns the records with a higher ID than `after`, the oldest first.
+    /// Returns the audit records whose IDs are greater than `after`, oldest first.
     pub(crate) fn list_changes_after(&self, after: u64) -> Vec<LoggedChange> {
         let records = self.audit.list_after(after).into_iter();
         let records = records.filter_map(|(_, encoded)| decode_record(encoded).ok());

@@ -46,9 +46,9 @@ pub(super) struct AuditRecord {
     pub(super) since: Option<u64>,
     /// The principal whose permissions are used to undo the change automatically if its rollout fails.
     pub(super) undo_as: Option<Principal>,
-    /// The keys whose previous values were written by an authenticated user. After an undo, only
-    /// these restored values can count as authenticated. This matters for a key that defines a
-    /// hook, because hosts run only authenticated definitions.
+    /// The keys whose value before this change had an authenticated author. If the change is
+    /// undone, only these keys can regain that status. Hosts require it of a key that defines a
+    /// hook.
     pub(super) proven_before: BTreeSet<ByteString>,
 }
 

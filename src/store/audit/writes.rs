@@ -66,9 +66,9 @@ impl Store {
         }
     }
 
-    /// Returns whether a v3 operation may change a key whose changes the audit log records. That
-    /// log ignores leased keys, so a key counts only if it exists without a lease before or after
-    /// the operation.
+    /// Returns whether a v3 operation may change a key that the audit log tracks. The audit log
+    /// ignores leased keys, so the key must exist without a lease either before the operation or
+    /// after it.
     #[inline]
     pub(crate) fn is_tracked_operation(&self, operation: &Operation) -> bool {
         !self.audit.tracked(Api::V3).is_empty()

@@ -38,7 +38,6 @@ pub(crate) fn put_option(out: &mut Vec<u8>, value: Option<&[u8]>) {
     }
 }
 
-/// Decodes an optional byte string written by `put_option`.
 pub(crate) fn option(reader: &mut Reader<'_>) -> Result<Option<Bytes>, Malformed> {
     reader.flag()?.then(|| reader.value()).transpose()
 }
@@ -51,7 +50,6 @@ pub(crate) fn put_ttl(out: &mut Vec<u8>, ttl: Option<Duration>) {
     }
 }
 
-/// Decodes an optional TTL written by `put_ttl`.
 pub(crate) fn ttl(reader: &mut Reader<'_>) -> Result<Option<Duration>, Malformed> {
     if !reader.flag()? {
         return Ok(None);

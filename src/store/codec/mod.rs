@@ -212,7 +212,6 @@ pub(crate) fn is_host_change(entry: &[u8]) -> bool {
     }
 }
 
-/// Encodes the body of the command that raises the cluster version.
 pub(crate) fn encode_raise(raise: &VersionRaise) -> Bytes {
     let mut out = vec![kind::RAISE_VERSION];
     put_number(&mut out, raise.version.0.into());
@@ -241,7 +240,7 @@ pub fn stamp_of(bytes: &[u8]) -> Option<ClusterTime> {
     Some(ClusterTime::from_nanos(stamp))
 }
 
-/// Returns the id of an entry without decoding its command.
+/// Returns the command ID of an encoded Raft log entry, without decoding the command.
 pub(crate) fn id_of(bytes: &[u8]) -> Option<CommandId> {
     head(&mut Reader::new(bytes)).ok()?.1
 }

@@ -12,8 +12,8 @@ use crate::store::encoding::binary::{Malformed, Reader, put_length, put_number};
 
 const TRUSTS: &[StepTrust] = &[StepTrust::Unproven, StepTrust::Open, StepTrust::Proven];
 
-/// Returns whether the records use any field added in cluster version 5, and so need snapshot
-/// format 2.
+/// Returns whether the rollout and drain records use any field added in cluster version 5. If so,
+/// they must be encoded in the newer format, `record_codec::FORMAT`.
 pub(super) fn has_additions(records: &Records) -> bool {
     !records.absences.is_empty()
         || !records.reboots.is_empty()

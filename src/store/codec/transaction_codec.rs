@@ -66,7 +66,6 @@ fn put_operation(out: &mut Vec<u8>, operation: &Operation) {
     }
 }
 
-/// Decodes a transaction written by `put_transaction`.
 pub(crate) fn transaction(reader: &mut Reader<'_>) -> Result<Transaction, Malformed> {
     Ok(Transaction {
         compare: list(reader, comparison)?,

@@ -134,8 +134,8 @@ impl<'a> Reader<'a> {
         Err(Malformed("a number is too large or too long"))
     }
 
-    /// Reads a length or an item count. The input may be corrupt, so validate the result before
-    /// using it as an allocation size.
+    /// Reads a length or an item count. The input may be corrupt, so the caller must validate the
+    /// result before using it as an allocation size.
     pub(crate) fn length(&mut self) -> Result<usize, Malformed> {
         usize::try_from(self.number()?).map_err(|_| SHORT)
     }

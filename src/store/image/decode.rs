@@ -76,8 +76,8 @@ pub(crate) struct Inspector(Decoder);
 enum Expected {
     Magic,
     Head,
-    /// Receipts, each of which records a used idempotency key. The three fields are the numbers of
-    /// receipts, cached requests and nodes still to be read.
+    /// The records of used idempotency keys. The three fields count what is still to be read: these
+    /// records, cached responses, and v2 nodes.
     Receipts(usize, usize, usize),
     /// Cached responses to requests with an idempotency key. The two fields are the numbers of
     /// responses and nodes still to be read.

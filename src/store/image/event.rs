@@ -97,7 +97,6 @@ fn view(reader: &mut Reader<'_>, path: &Path) -> Result<NodeView, Malformed> {
     })
 }
 
-/// A node's optional value and expiry deadline.
 type Content<'a> = (Option<&'a [u8]>, Option<ClusterTime>);
 
 /// Decodes the optional value and deadline written by `put_content`.

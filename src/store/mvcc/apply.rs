@@ -55,14 +55,15 @@ impl Store {
         result.ok_or(Error::PermissionDenied)
     }
 
-    /// Returns whether the leader of `term` must propose [`Operation::Maintain`], because leases or
-    /// compaction need work.
+    /// Returns whether lease or compaction work is due. If so, the leader must propose
+    /// [`Operation::Maintain`]. `term` is the leader's Raft term.
     pub(crate) fn needs_maintenance(&self, term: u64, now: ClusterTime) -> bool {
         let keyspace = &self.v3.keyspace;
         let leases = &self.v3.leases;
 
-        // Do not expire leases while the cluster is still waiting for its initial voters, because
-        // clients cannot renew leases yet. The first v3 log entry will restart all lease TTLs.
+        // Do not expire leases while the cluster is still waiting for its initial voters. No member
+        // serves clients during that time, so they cannot renew their leases. The first v3 log
+        // entry will restart all lease TTLs.
         let has_leases = leases.count() > 0 && !self.is_forming();
         let has_lease_work = has_leases && (leases.term != term || leases.first_due(now).is_some());
         has_lease_work
@@ -137,9 +138,9 @@ impl Store {
             removed += self.remove_lease(id).max(1);
         }
 
-        // Free previously compacted versions first, and only then compact further. The newly
-        // compacted changes thus stay in memory until the next maintenance step, so that running
-        // watches can still read them.
+        // Compaction only marks old versions as unreadable, and `sweep` frees them. Sweep before
+        // compacting further, so that running watches can read the newly compacted changes until
+        // the next call of `maintain`.
         self.v3.keyspace.sweep();
         if let Some(revision) = self.automatic_compaction(self.clock) {
             self.v3.keyspace.compacted = revision;

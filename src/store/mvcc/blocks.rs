@@ -34,9 +34,9 @@ pub(super) struct Block<T> {
 impl<T> Blocks<T> {
     /// Adds `revision`, which has `count` key changes, to the end of the history.
     pub(super) fn add(&mut self, revision: i64, count: usize) {
-        // Give a revision with many changes its own block, so that watches can use a binary search
-        // on it. A watch that starts in the middle of a block must scan the rest of that block
-        // change by change.
+        // Give a revision with many changes its own block, so that watches can binary-search its
+        // changes. In a shared block, a watch that starts in the middle would have to scan them one
+        // by one.
         if count >= BLOCK_CHANGES {
             self.close(revision - 1);
         }
@@ -48,7 +48,8 @@ impl<T> Blocks<T> {
         }
     }
 
-    /// Removes the blocks that begin before `revision`, even if they end after it.
+    /// Removes the blocks that begin before `revision`, even if they end after it. Watches miss no
+    /// changes as a result, because they scan any revisions that no block covers.
     pub(super) fn remove_before(&mut self, revision: i64) {
         if self.open.is_some_and(|(first, _)| first < revision) {
             self.open = None;
@@ -61,7 +62,7 @@ impl<T> Blocks<T> {
         }
     }
 
-    /// Returns the first block that begins at `revision` or later.
+    /// Returns the first complete block that begins at `revision` or later.
     pub(super) fn find_next(&self, revision: i64) -> Option<&Block<T>> {
         self.closed.get_next(&revision).map(|(_, block)| &**block)
     }

@@ -71,7 +71,7 @@ pub struct Put {
     pub value: Bytes,
     /// The lease to attach the key to, or 0 for none.
     pub lease: LeaseId,
-    /// Whether to return the key's previous version.
+    /// Whether to return the key-value pair as it was before this put.
     pub prev_kv: bool,
     /// Whether to keep the key's current value. If set, the key must exist.
     pub ignore_value: bool,
@@ -194,7 +194,6 @@ impl Op {
 }
 
 impl Txn {
-    /// Returns the operations of both branches.
     pub(super) fn ops(&self) -> impl Iterator<Item = &Op> {
         self.success.iter().chain(&self.failure)
     }

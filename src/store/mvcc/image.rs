@@ -1,11 +1,12 @@
 //! Encodes the v3 state for a snapshot, and computes the state's hash.
 //!
-//! The encoding has four parts:
+//! The encoding has five parts:
 //!
 //! 1. A header.
 //! 2. The leases.
-//! 3. The key versions that are older than the change history.
-//! 4. The change history, in revision order.
+//! 3. The key versions that were written before the oldest retained revision.
+//! 4. The key versions of the retained revisions, in revision order.
+//! 5. The hash.
 //!
 //! Inserting the key versions in this order rebuilds the same keyspace.
 
@@ -188,7 +189,7 @@ impl Record<'_> {
 #[derive(Default)]
 pub(in crate::store) struct Decoder {
     state: State,
-    /// The type tag of the most recently decoded record.
+    /// The type tag of the previous record, used to check that the records are in the right order.
     last: u8,
     /// The changes decoded so far for the most recent revision.
     changes: Vec<Arc<KeyValue>>,
@@ -202,8 +203,8 @@ pub(in crate::store) struct Decoder {
 pub(in crate::store) struct Tally {
     pub(in crate::store) keys: usize,
     pub(in crate::store) leases: usize,
-    /// The keys counted so far at revision `Keyspace::swept`, where the retained history begins. A
-    /// key can have several puts in that revision, and must be counted only once.
+    /// The keys that were counted for a put in the oldest retained revision (`Keyspace::swept`).
+    /// The set prevents double counting if that revision has several puts of one key.
     put_at_sweep: BTreeSet<Bytes>,
 }
 

@@ -20,11 +20,12 @@ pub type Revision = i64;
 /// the key and the value.
 const VERSION_BYTES: usize = 256;
 
-/// The number of changes after which one call of [`Keyspace::sweep`] stops. The call first finishes
-/// the current revision.
+/// The number of key changes that one call of [`Keyspace::sweep`] processes when it frees compacted
+/// versions. A call can exceed this number, because it never splits a revision.
 const SWEEP_CHANGES: usize = 4096;
 
-/// Minimum age of the versions that automatic compaction drops.
+/// The minimum age of the key versions that automatic compaction drops, unless the store is near
+/// its quota.
 const RETENTION: Duration = Duration::from_secs(600);
 
 /// Total size of old versions above which automatic compaction drops the versions older than [`RETENTION`].
@@ -47,7 +48,6 @@ pub struct KeyValue {
 }
 
 impl KeyValue {
-    /// Returns whether this version records a deletion.
     pub(crate) fn is_tombstone(&self) -> bool {
         self.version == 0
     }
@@ -88,8 +88,8 @@ pub struct Keyspace {
     pub(super) revision: Revision,
     /// The lowest revision that clients may read. As in etcd, it is -1 before the first compaction.
     pub(super) compacted: Revision,
-    /// The revision up to which compacted versions have been freed. Running watches can still read the changes from this
-    /// revision on.
+    /// The revision up to which compaction has freed old key versions. It can lag behind
+    /// `compacted`. Running watches can still read the changes from this revision on.
     pub(super) swept: Revision,
     pub(super) versions: Versions,
     /// The key changes of each revision, in the order in which they were made. Compaction removes
@@ -138,7 +138,7 @@ impl Versions {
         single.into_iter().chain(many)
     }
 
-    /// Returns the versions in a range that were current at `revision`, in key order.
+    /// Returns the keys in `range` as they were at `revision`, in key order.
     pub(super) fn at<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -290,9 +290,9 @@ impl Keyspace {
         self.swept >= revision
     }
 
-    /// Returns the number of key changes after `revision`, divided by `SWEEP_CHANGES`. That is
-    /// about how many calls of [`Keyspace::sweep`] it takes to free as many old key versions as
-    /// those changes wrote.
+    /// Estimates how many calls of [`Keyspace::sweep`] are needed to keep up with the writes after
+    /// `revision`. Each write adds a key version, and each call frees about `SWEEP_CHANGES` old
+    /// versions.
     pub(crate) fn count_sweep_steps(&self, revision: Revision) -> usize {
         let later = self.changes.range(revision + 1..);
         later.map(|(_, changes)| changes.len()).sum::<usize>() / SWEEP_CHANGES
@@ -315,7 +315,6 @@ impl Keyspace {
         self.past_bytes
     }
 
-    /// Fails if `revision` is in the future or has been compacted.
     pub(super) fn check_readable(&self, revision: Revision) -> Result<(), Error> {
         if revision > self.revision {
             Err(Error::FutureRevision)
@@ -361,9 +360,8 @@ impl Keyspace {
         let end = match self.marks.get_max() {
             Some(&(end, _)) if now <= end => end,
             Some(_) | None => {
-                // `marks` maps times to revisions. Automatic compaction uses it to find the newest
-                // revision that is older than `RETENTION`. Drop the entries before that revision,
-                // because they are no longer needed.
+                // Drop obsolete entries from `marks`, which maps times to revisions. Of the entries
+                // older than `RETENTION`, automatic compaction needs only the newest.
                 while (self.marks.keys().nth(1)).is_some_and(|end| now.since(*end) >= RETENTION) {
                     self.marks = self.marks.without_min().1;
                 }
@@ -441,8 +439,8 @@ impl Keyspace {
         }
     }
 
-    /// Frees the old versions of `key` that no read or watch at revision `self.swept` or later can
-    /// see.
+    /// Frees the compacted versions of `key`. Keeps the versions that a read or watch at revision
+    /// `self.swept` or later still needs.
     fn prune(&mut self, key: &[u8]) {
         let Versions {
             live,

@@ -72,7 +72,6 @@ impl Leases {
         self.by_id.iter().map(|(id, lease)| (*id, *lease))
     }
 
-    /// Returns the ids of all leases, earliest deadline first.
     pub(crate) fn by_deadline(&self) -> impl Iterator<Item = LeaseId> {
         self.deadlines.iter().map(|(_, id)| *id)
     }

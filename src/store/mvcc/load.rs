@@ -78,10 +78,10 @@ impl Store {
         hash::numbers([keys.fold(0, u64::wrapping_add), hash_rules(&rules), grants])
     }
 
-    /// Replays an operation from etcd's log. A failing operation has no effect.
+    /// Replays an operation from etcd's log during an import. A failing operation has no effect.
     ///
-    /// `compacted` is the revision up to which etcd had compacted. It is updated if the operation
-    /// is a compaction.
+    /// `compacted` is the revision up to which etcd had compacted at that point in its log.
+    /// Replaying a compaction updates it.
     ///
     /// A transaction fails if it reads a compacted revision. To get the same outcome as etcd, reads
     /// are checked against `compacted`, even if this store has compacted further.

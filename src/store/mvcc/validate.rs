@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::{Error, KeyRange, Op, Put, Txn};
 
-/// The maximum number of comparisons and operations in a transaction, across all nesting levels. A
-/// limit is needed because finding duplicate keys takes quadratic time.
+/// The default limit on the comparisons and operations in a transaction, across all nesting levels.
+/// A limit is needed because finding duplicate keys takes quadratic time.
 ///
 /// [`total_ops_max`] uses three times the configured per-branch limit instead, if that is larger.
 const TOTAL_OPS_MAX: usize = 4096;

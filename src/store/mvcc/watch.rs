@@ -1,5 +1,5 @@
-//! Serves the v3 watches that share one client stream. Each watch is a cursor into the change
-//! history, so a slow watch needs no event queue.
+//! Serves the v3 watches that share one client stream. Each watch is a cursor into the keyspace's
+//! stored revisions, so a slow watch needs no event queue.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -16,8 +16,8 @@ const SCAN_CHANGES: usize = 1000;
 /// Soft limit on the bytes of events in one watch response. The response ends at the next revision boundary.
 const RESPONSE_BYTES: usize = 256 << 10;
 
-/// The fixed cost of one binary search in a block of history, expressed as a number of examined
-/// changes. It counts towards the limit `SCAN_CHANGES`, as do the changes that the search finds.
+/// The cost of one binary search in the v3 history, charged against a watch response's budget of
+/// `SCAN_CHANGES` examined changes. Each change that the search finds costs one more.
 const SEARCH_CHANGES: usize = 20;
 
 /// The parameters with which a client creates a v3 watch, corresponding to etcd's
@@ -78,8 +78,8 @@ pub struct WatchStream {
     /// The revision that the pending progress notification will report. Later events are held back
     /// until that notification is sent.
     progress: Option<Revision>,
-    /// The number of watches that have caught up to the revision in `progress`, and are paused
-    /// until the client is sent its progress notification. They are the last entries of `behind`.
+    /// The number of watches at the back of `behind` that have caught up to the revision in
+    /// `progress`. They are paused until the progress notification is sent.
     waiting: usize,
 }
 
@@ -93,7 +93,8 @@ struct Watch {
     had_events: bool,
 }
 
-/// The result of one bounded scan of the history for a watch.
+/// The events that one scan of the history has found for a watch, and the counters that limit the
+/// scan's size.
 #[derive(Default)]
 struct Step {
     events: Vec<WatchEvent>,
@@ -226,9 +227,9 @@ impl WatchStream {
         if self.waiting >= self.behind.len() {
             self.waiting = 0;
             let revision = self.progress.take()?;
-            // Drop the progress notification if any watch starts at a future revision. A client
-            // that reconnects resumes its watches from the last notified revision, so that watch
-            // would then get events from before its requested start.
+            // Drop the progress notification if any watch starts at a future revision. After a
+            // reconnect, the client would resume that watch from the notified revision, and so get
+            // events from before the requested start.
             let has_begun = |watch: &Watch| watch.spec.start <= revision + 1;
             return (self.watches.values().all(has_begun)).then_some(Notice::Progress(revision));
         }

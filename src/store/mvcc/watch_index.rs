@@ -18,9 +18,9 @@ const RETAINED_FOR: Duration = Duration::from_secs(5);
 /// retained for stalled streams.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// The average number of comparisons allowed per watch and per change, while a batch of changes is
-/// matched against the watches by linear search. Once this budget is used up, the remaining changes
-/// are sorted and matched by binary search.
+/// The factor that limits the linear search which matches a batch of changes against the watches.
+/// The search may make `TESTS_MAX * (watches + changes so far)` comparisons. Beyond that, the
+/// remaining changes are sorted and matched by binary search.
 const TESTS_MAX: usize = 8;
 
 /// The id of a watch within its stream.
@@ -100,7 +100,7 @@ impl WatchIndex {
     /// streams can still deliver those changes. This is needed because a lagging member may apply a
     /// change and its compaction in one batch, before any stream has read the change.
     ///
-    /// The copy is not offered to a stalled stream, whose client has left a response unread for
+    /// A stream gets no access to the copy if its client has left a response unread for
     /// `STALLED_AFTER`.
     pub(crate) fn retain_before_sweep(&self, latest: &Keyspace) {
         if latest.is_swept_to(latest.compacted) {
@@ -132,9 +132,9 @@ impl WatchIndex {
     /// Returns the expired snapshots for the caller to drop, because freeing them can be slow.
     pub(crate) fn tick(&self, now: Duration) -> Vec<Arc<Keyspace>> {
         let mut index = self.lock();
-        // Expire only the `retained` snapshots that were already too old at the previous tick. If
-        // this process was paused for a long time, lagging watches then get one more tick to read
-        // from those snapshots.
+        // Measure the age of the `retained` snapshots at the previous tick instead of at `now`.
+        // Otherwise a long pause of this process would expire them before lagging watches could
+        // read them.
         let before = std::mem::replace(&mut index.now, now);
         let expired = (index.retained).extract_if(.., |(_, since)| before >= *since + RETAINED_FOR);
         expired.map(|(keyspace, _)| keyspace).collect()

@@ -5,18 +5,18 @@ use imbl::OrdMap;
 use crate::cluster::MemberId;
 use crate::store::CommandId;
 
-/// The maximum number of ranges kept per member. Each range holds consecutive sequence numbers of
-/// applied commands, so that duplicates can be detected.
+/// The maximum number of sequence number ranges kept per member. The ranges record which of the
+/// member's commands have been applied, so that the store can detect duplicates.
 ///
 /// Above the limit, the two oldest ranges are merged, so the numbers between them count as applied
 /// too. If a command with one of those numbers arrives later, it is dropped as a duplicate.
 pub(crate) const RUNS_MAX: usize = 16_384;
 
-/// The maximum number of members whose command ids are remembered, so that no command is applied
-/// twice. Removed members count too, because their commands may still be in flight.
+/// The maximum number of members whose command ids are remembered to detect duplicates. Removed
+/// members count too, because their commands may still be in flight.
 ///
-/// Above this limit, the entry with the lowest member id is dropped. The entries of removed members
-/// are dropped before those of current members.
+/// Above this limit, the removed member with the lowest id is forgotten. If there is no removed
+/// member, the current member with the lowest id is forgotten.
 pub(crate) const MEMBERS_MAX: usize = 1024;
 
 /// The sequence numbers of each member's applied commands, stored as ranges.
@@ -35,9 +35,9 @@ impl Applied {
             return insert(runs, id.sequence);
         }
 
-        // This is the member's first command. Start its ranges of applied sequence numbers with the
-        // unused number 0, because `restore` rejects a snapshot whose first range starts anywhere
-        // else.
+        // This is the member's first command. Also mark sequence number 0 as applied, although no
+        // command uses it. `restore` rejects a snapshot unless each member's first range starts at
+        // 0.
         let mut runs = Runs::unit(0, 0);
         let new = insert(&mut runs, id.sequence);
         self.remember(id.member, runs);
@@ -85,8 +85,8 @@ impl Applied {
         &self.members
     }
 
-    /// Restores the ranges of a member's applied command numbers from a snapshot. Returns false if
-    /// the ranges are invalid.
+    /// Restores, from a snapshot, the record of which commands from `member` have been applied.
+    /// `runs` holds ranges of their sequence numbers. Returns false if the data is invalid.
     pub(crate) fn restore(&mut self, member: MemberId, runs: Runs) -> bool {
         let mut end = None::<u64>;
         let valid = runs.iter().all(|(&first, &last)| {

@@ -1,8 +1,8 @@
 //! Caches responses by idempotency key, so that a retried request is not applied twice.
 //!
-//! From cluster version 2 on, the store also keeps a *receipt*: a small record that the key has
-//! been used. With it, a retry is still recognized after its response has been evicted from the
-//! cache.
+//! From cluster version 2 on, the store also keeps a *receipt* for each idempotency key: a small
+//! record that the key has been used. The receipt lets the store recognize a retry even after the
+//! response has been evicted from the cache.
 
 use std::sync::Arc;
 
@@ -45,8 +45,8 @@ pub(crate) struct AnsweredRequest {
 /// The recent requests with an idempotency key. A clone is cheap.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct IdempotencyCache {
-    /// The queue of ordinary responses, then the queue of large ones. They are separate so that
-    /// large responses cannot evict ordinary ones.
+    /// The cached responses: ordinary ones at index 0, and large ones at index 1. The queues are
+    /// separate so that large responses cannot evict ordinary ones.
     queues: [Responses; 2],
     /// The idempotency keys that were used, remembered even after their responses are evicted. `None` at cluster version 1.
     pub(crate) receipts: Option<Receipts>,

@@ -8,7 +8,8 @@ use bytes::Bytes;
 /// large, and a small slice can keep a large buffer in memory.
 pub type Value = Arc<[u8]>;
 
-/// The kind of node that a write creates: a file with a value, or a directory.
+/// The kind of v2 node that a write creates: a key with a value (a "file" in etcd's terms), or a
+/// directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
     /// A file, whose value may be any bytes. JSON responses show invalid UTF-8 as replacement

@@ -12,9 +12,9 @@ pub const CONFIG: &str = "/_etcd/config";
 
 /// The directory in which members record waiting and abandoned v3 lock requests.
 ///
-/// Members write these records with ordinary `Set` commands, so the store accepts writes here,
-/// unlike for the other reserved keys. A client's write is instead refused before it reaches the
-/// Raft log.
+/// Members write these records with ordinary `Set` commands, so the store cannot protect this
+/// directory as it does the other reserved keys. Instead, a client's write to it is refused before
+/// it reaches the Raft log.
 pub(crate) const WITHDRAWN: &str = "/_etcd/withdrawn";
 
 /// The parent directory of all reserved keys.
@@ -34,8 +34,8 @@ pub(crate) fn withdrawn_path(command: &Command) -> Option<&Path> {
     find_changed(command, |path, _| is_at_or_below(path.text(), WITHDRAWN))
 }
 
-/// Returns the first key that `command` changes and that `matches` accepts. The second argument of
-/// `matches` is true for `CreateInOrder`, which creates a child of the key instead of writing the
+/// Returns the first key changed by `command` for which `matches(key, made_below)` is true.
+/// `made_below` is set for `CreateInOrder`, which creates a child of the key instead of writing the
 /// key itself.
 fn find_changed(command: &Command, matches: fn(&Path, bool) -> bool) -> Option<&Path> {
     if let Command::Once { command, .. } | Command::Checked { command, .. } = command {

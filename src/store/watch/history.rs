@@ -48,7 +48,8 @@ pub struct PastEvents {
     pub resume_at: Option<u64>,
 }
 
-/// The past events, oldest first. A clone is cheap.
+/// The recent v2 events, oldest first, kept so that a watch can start at a past index. Cloning is
+/// cheap.
 #[derive(Clone)]
 pub(crate) struct History {
     slots: Vector<Slot>,

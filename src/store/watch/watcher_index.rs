@@ -91,8 +91,6 @@ impl<T> WatcherIndex<T> {
         ended
     }
 
-    /// Calls `remove` on the watchers of `key`, if there are any. Then updates the count, and drops
-    /// the key's entry if it is empty.
     fn shrink(&mut self, key: &str, remove: impl FnOnce(&mut BTreeMap<u64, Watcher<T>>)) {
         let Some(here) = self.watchers.get_mut(key) else {
             return;

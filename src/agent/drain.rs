@@ -1,9 +1,8 @@
 //! Tracks whether this host is drained (taken out of service), so that announcers can withdraw
 //! their keys and lock holders can stop their commands.
 //!
-//! The drain state normally comes from the local daemon. While that daemon is down or has no
-//! quorum, this module queries the other members by this host's name. The name comes from the local
-//! daemon and is cached, so the daemon must have responded at least once.
+//! The drain state comes from the local daemon, or from other members while that daemon is down or
+//! has no quorum. The fallback works only after the daemon has once supplied this host's name.
 
 use std::future::pending;
 use std::pin::pin;
@@ -24,9 +23,7 @@ pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeout of a long poll for drain changes. The daemon normally responds within 30 s.
 ///
-/// The timeout restarts whenever the daemon confirms that the drains are unchanged. The daemon
-/// sends those confirmations in its responses to an announcer's TTL renewals (see
-/// [`DrainWatch::confirm`]).
+/// The timeout restarts whenever [`DrainWatch::confirm`] reports that the drains are unchanged.
 const POLL_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The delay before retrying a failed request. It is also the minimum interval between two checks
@@ -86,11 +83,8 @@ pub(crate) struct DrainWatch {
     /// The name of this host, once it is known. The mutex also lets only one drain check run at a
     /// time, so that an older result cannot replace a newer result.
     name: Mutex<Option<String>>,
-    /// The revision of the rollout and drain records at which any host's drain last changed. While
+    /// The revision at which any host's drain last changed, as passed to [`Self::confirm`]. While
     /// it stays the same, this host's drain state need not be read again.
-    ///
-    /// An announcer receives this revision whenever the local daemon renews its key, and passes it
-    /// to [`Self::confirm`].
     confirmations: watch::Sender<u64>,
     /// A guard that prints the "drain has no effect" warning only once. `None` suppresses the warning.
     warning: Option<Once>,
@@ -271,12 +265,11 @@ impl DrainWatch {
             .await;
     }
 
-    /// Tells this watcher the revision of the rollout and drain records at which any host's drain
-    /// last changed. An announcer learns that revision whenever the daemon renews its key.
+    /// Tells this watcher the revision at which any host's drain last changed. If that revision is
+    /// new, the watcher rereads this host's drain state. Otherwise it postpones the next read.
     ///
-    /// A newer revision makes the watcher reread this host's drain state. An unchanged revision
-    /// postpones the next read. Pass only a revision that has just been received, because an old
-    /// one could hide a new drain.
+    /// Pass only a revision just received from the daemon, because an old one could hide a new
+    /// drain.
     pub(crate) fn confirm(&self, revision: u64) {
         self.confirmations.send_replace(revision);
     }
@@ -341,13 +334,11 @@ impl DrainWatch {
                     tokio::join!(poll, sleep(RETRY_AFTER));
                 }
                 Ok(Checked::Inapplicable | Checked::Hidden(_)) => sleep(UNSUPPORTED_PAUSE).await,
-                // The local daemon is unreachable, and the drain state is still unknown. This
-                // process has other endpoints (`is_optional`), so let it carry on by assuming that
-                // the host is not drained.
-                //
-                // Decide this here rather than in `Self::check`, whose timeout may be too short to
-                // tell a slow daemon from an unreachable one.
+                // The local daemon is unreachable, but this process can work without it. Assume
+                // that the host is not drained, so that the process can carry on.
                 Err(_) if daemon.is_optional && self.state() == HostState::Unknown => {
+                    // `Self::check` must not assume this, because its timeout can be too short to
+                    // tell a slow daemon from an unreachable one.
                     self.state.send_replace(HostState::Active);
                 }
                 Ok(Checked::ByOtherMember(_)) | Err(_) => sleep(RETRY_AFTER).await,
@@ -355,18 +346,13 @@ impl DrainWatch {
         }
     }
 
-    /// Long-polls the daemon until the host's drains may have changed. `revision` is the version of
-    /// the drain records that the caller last saw.
+    /// Long-polls the daemon until the host's drains might have changed since `revision`.
     ///
-    /// The poll's response can get lost, so the wait also ends in two other cases:
-    ///
-    /// - [`Self::confirm`] reports a newer revision. An announcer calls it when the daemon renews
-    ///   its key.
-    /// - `confirm` is not called for [`POLL_TIMEOUT`].
-    ///
-    /// Set `expects_confirmations` if `confirm` is being called regularly. The poll may then stay
-    /// open for minutes.
+    /// Set `expects_confirmations` if [`Self::confirm`] is being called regularly. The poll can
+    /// then stay open for minutes.
     async fn wait_for_change(&self, daemon: &Client, revision: u64, expects_confirmations: bool) {
+        // The poll's response can get lost. So also stop waiting if `confirm` reports a newer
+        // revision, or is not called for `POLL_TIMEOUT`.
         let mut confirmations = self.confirmations.subscribe();
         let confirming = async {
             while timeout(POLL_TIMEOUT, confirmations.changed()).await.is_ok() {

@@ -33,9 +33,9 @@ pub(crate) struct LocalService {
 
 impl LocalService {
     /// Returns the statuses of this service's announcers.
-    ///
-    /// If none matches both keyspace and key, matches by key alone, because announcers of release 0.2.0 report no keyspace.
     pub(crate) fn select<'a>(&self, announcers: &'a [Item]) -> impl Iterator<Item = &'a Item> {
+        // Prefer a match on both keyspace and key. Fall back to the key alone, because announcers
+        // of release 0.2.0 report no keyspace.
         let has_exact = announcers.iter().any(|item| item.label() == self.name);
         announcers.iter().filter(move |item| {
             if has_exact {
@@ -101,9 +101,10 @@ impl ServiceReturn {
     }
 }
 
-/// Lists the services that this host announces now, or would announce if it were not drained. These
-/// services must be announced again after a change. Returns an empty list if the host's status
-/// report cannot be read.
+/// Lists the services that must come back after a change: those that this host announces now, or
+/// would announce if it were not drained.
+///
+/// Returns an empty list if the host's status report cannot be read.
 pub(crate) async fn list_announced(client: &Client) -> Vec<LocalService> {
     let report = read_complete_report(client).await;
     report.as_ref().map(list_reported).unwrap_or_default()

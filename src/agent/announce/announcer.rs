@@ -205,9 +205,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             let is_removed = removal.await;
             self.removal = None;
 
-            // The watch on the key has ended, and restarting it requires the current store index.
-            // Make the announcer do its next renewal itself instead of through the local daemon,
-            // because it then reads the key and learns that index.
+            // A new watch needs the current store index. Stop renewing through the local daemon, so
+            // that the next renewal reads the key and learns that index.
             self.sharing.end();
             if is_removed {
                 sleep_until(self.next_reaction).await;
@@ -332,9 +331,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                 self.claim = Claim::default();
             }
 
-            // Drop the watch that detects the key's removal, so that a new watch is started below.
-            // The key may have vanished in a restore from backup, which also invalidates the old
-            // watch's index.
+            // Restart the watch for the key's removal. If the key vanished in a restore from
+            // backup, the old watch's index is no longer valid.
             self.removal = None;
             self.check_drain(keyspace).await?;
             // Check again whether a hook has suspended the service's announcement. A hook may have
@@ -361,17 +359,13 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         Ok(())
     }
 
-    /// Checks that the service may be announced. Fails if the host is drained, or if its drain
-    /// state is unknown.
-    ///
-    /// If the drain state cannot be fetched, tests the connection by reading the service's key:
-    ///
-    /// - If the read fails too, returns the read's error.
-    /// - If the read succeeds, tries the fetch once more, and falls back to the last known drain
-    ///   state.
+    /// Fails if the host is drained, or if its drain state is unknown. Uses the last known state if
+    /// the cluster is reachable but the current state cannot be fetched.
     async fn check_drain(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
         let limit = self.parts.entry.request_timeout();
         let mut checked = self.parts.drain.check(limit).await;
+        // Before retrying, test the connection by reading the service's key. If that fails too,
+        // return its error.
         if checked.is_err() {
             keyspace.read().await?;
             checked = self.parts.drain.check(limit).await;

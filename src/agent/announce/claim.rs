@@ -4,12 +4,9 @@
 //! key belongs to the announcer that wrote it last, and the other neither renews nor removes it.
 
 /// The minimum amount by which a restore from backup is assumed to advance the v2 index or v3
-/// revision. A restore derives the new number from the clock, counting at least this much per
-/// second.
+/// revision. After a restore, a write that is this far behind probably came from the backup.
 ///
-/// After a restore, a key whose last write is this far behind the store's index probably came from
-/// the backup, so the announcer takes the key over. In a busy cluster, the key may instead belong
-/// to another running announcer, which then writes it again at once.
+/// In a busy cluster that guess can be wrong. The key's real announcer then rewrites it at once.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
 /// The state of the announced key at a read: whether it exists, and who wrote it.
@@ -33,9 +30,8 @@ pub(crate) enum Found {
 pub(super) struct StorePosition {
     pub(super) cluster_id: Option<String>,
     pub(super) index: u64,
-    /// The index of the key's last write, if the latest read showed that another announcer wrote
-    /// the key with this announcer's value. `is_revived_since` uses the index to recognize a write
-    /// that was restored from a backup.
+    /// The index of the key's last write, if another announcer made that write with the same value.
+    /// Used to recognize a write that was restored from a backup.
     pub(super) shared_write: Option<u64>,
 }
 
@@ -44,19 +40,14 @@ impl StorePosition {
         earlier.cluster_id.is_some() && earlier.cluster_id != self.cluster_id
     }
 
-    /// Returns whether a restore from backup has brought back an old version of the announced key
-    /// since the `earlier` read or write. That version looks like another announcer's write, but
-    /// nobody renews it.
-    ///
-    /// Returns false if the version was already there at `earlier`, or was written after the
-    /// restore. In both cases, the announcer that wrote it may still be running.
+    /// Returns whether a restore from backup since `earlier` has brought back an old version of the
+    /// announced key. That version looks like another announcer's write, but nobody renews it.
     pub(super) fn is_revived_since(&self, earlier: &Self) -> bool {
-        // A restore makes the store index jump ahead. So if the index of the key's last write is
-        // far below the current index, assume that the write came from the backup.
-        //
-        // Comparing the write's index with `earlier.index` would be unreliable, because `earlier`
-        // may come from an empty cluster that ran before the restore.
+        // A restore makes the index jump ahead, so assume that a write far below the current index
+        // came from the backup. `earlier.index` is no guide, because it may come from an empty
+        // cluster that ran before the restore.
         let within_jump = self.index.saturating_sub(RESTORE_JUMP_MIN);
+        // Exclude a write already seen at `earlier`, because its announcer may still be running.
         self.is_restored_since(earlier)
             && self.shared_write != earlier.shared_write
             && self.shared_write.is_some_and(|write| write <= within_jump)
@@ -75,9 +66,8 @@ pub(crate) enum Action {
 pub(crate) struct Claim {
     /// Whether this announcer has written the key since the service became healthy.
     is_made: bool,
-    /// The highest remaining TTL seen on the key while another announcer owned it, in seconds. If
-    /// the TTL falls to half of this, that announcer is presumed to have stopped, and this one
-    /// takes the key over.
+    /// An estimate of the full TTL, in seconds, while another announcer owns the key. It is the
+    /// highest remaining TTL seen so far.
     shared_ttl: u64,
 }
 
@@ -102,9 +92,8 @@ impl Claim {
             Found::Shared(ttl) => {
                 self.shared_ttl = self.shared_ttl.max(ttl);
 
-                // Another announcer has written the key, and renews it after a third of its TTL. If
-                // half of the TTL has passed, assume that the announcer is gone, and take the key
-                // over. The highest TTL seen serves as the estimate of the full TTL.
+                // A running announcer renews its key after a third of the TTL. If half has passed,
+                // assume that the other announcer is gone, and take the key over.
                 let is_abandoned = ttl <= self.shared_ttl / 2;
                 if is_abandoned {
                     Some(Action::Write)
@@ -125,9 +114,8 @@ impl Claim {
         }
     }
 
-    /// Returns a message that explains why this announcer leaves `key` in place when it withdraws
-    /// its service: someone else has written the key. Returns `None` if `found` shows no other
-    /// writer.
+    /// Returns the message to log when this announcer does not remove `key`, because someone else
+    /// has written it. Returns `None` if `found` shows no other writer.
     pub(crate) fn describe_left(&mut self, key: &str, found: Found) -> Option<String> {
         let highest = std::mem::take(&mut self.shared_ttl);
         match found {

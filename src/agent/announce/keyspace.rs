@@ -67,9 +67,10 @@ pub(super) trait Keyspace<'a>: Sized {
     /// key's lease is gone.
     async fn renew(&mut self) -> Result<bool, AnnounceFailure>;
 
-    /// Returns the key's index or revision after this announcer's last write or renewal. The local
-    /// daemon can renew the key on the announcer's behalf, but only while the key still has this
-    /// index. Returns `None` if the announcer must renew the key itself.
+    /// Returns the index or revision that the local daemon needs to renew the key for this
+    /// announcer. The daemon renews the key only while the key still has that index.
+    ///
+    /// Returns `None` if the announcer must renew the key itself.
     fn own_index(&self) -> Option<u64>;
 
     /// Removes the key if it is unchanged since the last read. Returns false if it has changed.
@@ -86,8 +87,8 @@ pub(super) trait Keyspace<'a>: Sized {
     /// Returns the cluster id and store index seen at the last read or write of the key.
     fn sighting(&self) -> StorePosition;
 
-    /// Returns the index or revision at which the key was last written or removed. After a read of
-    /// the key, the result may be the store's index at that read instead, which can be higher.
+    /// Returns an upper bound on the index or revision at which the key was last written or
+    /// removed. After a read of the key, it can be as high as the store's index at that read.
     fn changed_at(&self) -> u64;
 
     fn client(&self) -> &Arc<Client>;

@@ -1,6 +1,7 @@
-//! Watches the files with which a hook tells announcers to keep a service withdrawn during a
-//! change. [`super::withhold`] writes them. They are called lease files because they expire unless
-//! renewed, and are unrelated to v3 leases.
+//! Watches *lease files*, with which a hook tells announcers to keep a service withdrawn during a
+//! change. [`super::withhold`] writes these files.
+//!
+//! A lease file expires unless it is renewed. It is unrelated to v3 leases.
 
 use std::future::pending;
 use std::io::{self, ErrorKind};

@@ -60,10 +60,9 @@ pub(super) struct Settling<'a> {
     entry: Entry<'a>,
     status: &'a AnnouncerStatus<'a>,
     change: watch::Sender<Option<UnsettledChange>>,
-    /// The time from which [`FOLLOWER_STOP_TIMEOUT`] counts. That timeout limits how long a
-    /// stopping announcer waits for load balancers.
+    /// The time at which the timeout for load balancers ([`FOLLOWER_STOP_TIMEOUT`]) last started.
     ///
-    /// The timeout restarts when the announced key changes. It also restarts whenever the cluster
+    /// The timeout restarts when the announced key changes. It also restarts while the cluster
     /// cannot report the load balancers' progress, so that an outage does not use it up.
     follower_wait_started: Cell<Instant>,
     /// Whether the announcer has stopped waiting for load balancers' hooks to apply the key change.
@@ -132,14 +131,14 @@ impl<'a> Settling<'a> {
         }
     }
 
-    /// Gives load balancers time to drop this instance before the announcer exits. Waits up to
-    /// `limit` for their hooks to apply the removal of the announced key, but does not wait for
-    /// failing hooks. Then waits until `stop-delay` has elapsed since the removal.
+    /// Gives load balancers time to drop this instance before the announcer exits. `limit` bounds
+    /// the wait for their hooks, but not the configured `stop-delay`.
     pub(super) async fn wait_before_exit(&self, limit: Duration) {
         let Some(change) = *self.change.borrow() else {
             return;
         };
 
+        // Wait until the hooks have applied the key's removal, or only failing hooks are left.
         let mut changes = self.change.subscribe();
         let mut is_stuck = self.is_stuck.subscribe();
         tokio::select! {
@@ -241,11 +240,11 @@ impl<'a> Settling<'a> {
     }
 }
 
-/// Picks the hook to name in the announcer's "waiting for ..." status, from the hooks that have yet
-/// to apply the change of the announced key.
+/// Picks the hook to name in the announcer's "waiting for ..." status, from those that have yet to
+/// apply the change of the announced key.
 ///
 /// Picks a failing hook only if there is nothing else to wait for. Drains, reboots and rollouts
-/// rely on this: if the status names a failing hook, they know that all working hooks are done.
+/// take that as the sign that all working hooks are done.
 pub(crate) fn select_awaited(
     progress: &FollowerProgress,
     has_delay_passed: bool,

@@ -14,9 +14,8 @@ use crate::client::renewal::RenewalResponse;
 use crate::client::{Client, clean_key};
 use crate::fleet::renewal::{Renewal, RenewalReceipt};
 
-/// The number of renewals for which an announcer skips batching, once a server has reported that
-/// batching is unsupported. The announcer then tries batching again, in case the server was
-/// upgraded.
+/// The number of renewals that an announcer sends directly after a server has reported that it
+/// cannot batch them. The announcer then tries batching again, in case the server was upgraded.
 const UNSUPPORTED_RENEWALS: u32 = 10;
 
 /// An announcer's state for renewing its key through the local daemon, which batches the renewals
@@ -33,9 +32,10 @@ pub(super) struct SharedRenewal {
 }
 
 impl SharedRenewal {
-    /// Hands the key's next renewals to the local daemon, which sends them in batches. `index` is
-    /// the key's index after the announcer's last write or renewal. Does nothing unless the local
-    /// daemon is one of the client's endpoints.
+    /// Hands the key's next renewals to the local daemon, which sends them in batches. Does nothing
+    /// unless that daemon is one of the client's endpoints.
+    ///
+    /// `index` is the key's index after the announcer's last write or renewal.
     pub(super) fn begin(&mut self, client: &Client, index: Option<u64>) {
         if !client.local_daemon().endpoints().is_empty() {
             self.index = index;
@@ -71,9 +71,8 @@ impl SharedRenewal {
         }
 
         match entry.limit(client, client.renew_shared(&renewal)).await? {
-            // Accept the renewal only if the cluster id is unchanged, because a new id can mean a
-            // restore from backup. After a restore, `renewal.index` may no longer refer to this
-            // announcer's last write, and the watch on the key must restart.
+            // Trust the renewal only if the cluster id is unchanged. A new id can mean a restore
+            // from backup, which invalidates both `renewal.index` and the watch on the key.
             Ok(RenewalResponse::Renewed(receipt)) if client.cluster_id() == self.cluster_id => {
                 let delay = Duration::from_millis(receipt.next_ms).min(entry.ttl / 3);
                 self.due = Some(Instant::now() + delay);

@@ -24,11 +24,7 @@ use crate::client::{Client, LocalDaemon};
 use crate::fleet::report::{Item, digest, to_json};
 use crate::host::{atomic_file, stderr};
 
-/// The directory for the files with which hooks tell announcers to withdraw services. Used only if
-/// the daemon runs as the packaged systemd service.
-///
-/// Other setups keep these files in the directory of the daemon's socket. The package cannot,
-/// because its socket directory belongs to the `etcd` user and is removed when the daemon stops.
+/// The directory for `LeaseFile`s when the daemon runs as the packaged systemd service.
 const PACKAGED_DIRECTORY: &str = "/run/etcd-withhold";
 
 const EXTENSION: &str = "lease";
@@ -45,14 +41,12 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(2);
 pub(crate) struct Selection {
     /// The announced keys that must be withdrawn now. A v3 key is written as `v3:KEY`.
     pub(crate) keys: Vec<String>,
-    /// The names of services whose announcers must wait before they write their keys. Unlike with
-    /// `keys`, a service that is already announced stays announced.
+    /// The names of services that must not be newly announced. A service that is already announced
+    /// stays announced.
     pub(crate) names: Vec<String>,
 }
 
-/// A guard that keeps a hook's services from being announced. It does so through a file that the
-/// announcers read, and that expires unless the guard renews it. Dropping the guard allows the
-/// services to be announced again.
+/// A guard that keeps a hook's services from being announced until the guard is dropped.
 pub(crate) struct Withholding {
     /// The file that tells announcers to keep the services withdrawn. A background task renews it.
     /// `None` on a host without a daemon, or once this guard is dropped or abandoned.
@@ -80,9 +74,8 @@ impl Withholding {
     /// Writes the file that tells announcers not to announce the selected services. Replaces any
     /// earlier file of this hook.
     ///
-    /// The file is useful even with an empty `selection`, because it tells announcers that a turn
-    /// is in progress. An announcer that is stopped during a turn waits longer for an unreachable
-    /// cluster, in order to remove its key.
+    /// Even an empty `selection` has an effect: while the file exists, an announcer that is
+    /// shutting down tries for longer to remove its key.
     ///
     /// # Errors
     ///
@@ -143,16 +136,15 @@ impl Drop for Withholding {
 }
 
 /// Lets the services of `hook` be announced again, by removing any `LeaseFile` that an earlier
-/// process of the hook left behind. Announcers keep the services withdrawn while that file is
-/// valid.
+/// process of the hook left behind.
 pub(crate) fn release(client: &Client, hook: &str) {
     if let Some(directory) = find_directory(client) {
         remove_lease(&directory, hook);
     }
 }
 
-/// Returns whether a hook can make the service's announcer withdraw the service, by writing a
-/// `LeaseFile`. Announcers of release 0.3.0 and older ignore those files.
+/// Returns whether the service's announcer obeys a hook's request to withdraw the service.
+/// Announcers of release 0.3.0 and older do not.
 pub(crate) fn is_supported_by(service: &Item) -> bool {
     service.announcer.is_some()
 }
@@ -170,6 +162,8 @@ pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
         .iter()
         .any(|runtime| Path::new(&socket.host).starts_with(runtime));
     Some(if is_packaged {
+        // Avoid the socket's directory, which belongs to the `etcd` user and is removed when the
+        // daemon stops.
         PathBuf::from(PACKAGED_DIRECTORY)
     } else {
         PathBuf::from(format!("{}.withhold", socket.host))
@@ -278,8 +272,7 @@ fn create_directory(directory: &Path) -> io::Result<()> {
 }
 
 fn remove_lease(directory: &Path, hook: &str) {
-    // Ignore a failure, because announcers disregard a leftover file once it expires, and the hook
-    // no longer renews it.
+    // Ignore a failure, because a leftover file is no longer renewed, and soon expires.
     let _ = fs::remove_file(to_path(directory, hook));
 }
 
@@ -299,10 +292,9 @@ fn is_protected(file: &fs::Metadata) -> bool {
 }
 
 /// Returns whether a file was last modified before this boot.
-///
-/// Compares the file's age with the uptime. Comparing boot IDs would not work in a container, where
-/// sandboxed units see a different boot ID than other units.
 fn predates_boot(file: &fs::Metadata) -> bool {
+    // Compare the file's age with the uptime. Boot IDs would not work in a container, where
+    // sandboxed systemd units see a different boot ID than other units.
     let age = file.modified().ok().and_then(|time| time.elapsed().ok());
     age.is_some_and(|age| age.as_secs() > read_monotonic_seconds())
 }

@@ -16,9 +16,9 @@ pub(crate) enum Coverage {
     /// The descendants of the watched v3 key are readable, but the key itself is not. This is
     /// normal for a user whose permission is for the prefix `key/`.
     Prefix,
-    /// The watched v3 key, say `/a`, and the prefix `/a/` are both readable. A single range that
-    /// spans both is not, because it also contains siblings such as `/a-b`. The hook therefore
-    /// reads only the keys below `/a/`.
+    /// The hook reads only the descendants of the watched v3 key, although the key is readable too.
+    /// One range for both `/a` and `/a/` would include siblings such as `/a-b`, which the user is
+    /// not allowed to read.
     Below,
     /// Only the watched v3 key is readable, without its descendants.
     Own,

@@ -14,9 +14,8 @@ use crate::client::{Client, Error, Get};
 /// The timeout for checking whether one path has any keys.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Returns a warning if no keys exist at `subject`, but some exist at a similar path, which
-/// suggests a configuration mistake. A similar path is in the other keyspace (v2 or v3), or differs
-/// by a leading slash.
+/// Returns a warning if `subject` has no keys, but a similar path does. For example, the hook
+/// watches `/app` in v2, but the keys were written to `/app` or `app` in v3.
 ///
 /// # Errors
 ///

@@ -44,18 +44,17 @@ pub(super) fn report(
     print: PrintLine,
 ) {
     let before = notify.update(name, |status| {
-        // A hook is paused (`hold` is set) only if its cluster was replaced. Clear the hook's store
-        // index then, because it refers to the old cluster.
         if hold.is_some() {
+            // The cluster was replaced, and the index refers to the old one.
             status.index = None;
         }
         std::mem::replace(&mut status.held, hold.cloned())
     });
 
     let Some(hold) = hold else {
-        // The hook is not paused, so remove any marker file with which `etcdctl hook accept` told
-        // it to follow a replacement cluster. Ignore errors: the marker names one cluster, so a
-        // leftover cannot approve a later replacement.
+        // The hook is not paused, so the marker file from `etcdctl hook accept` is no longer
+        // needed. Ignore errors: a leftover marker is harmless, because it approves only the
+        // cluster that it names.
         let _ = fs::remove_file(state.with_extension(ACCEPT));
         if before.is_some() {
             print(Some(name), "no longer held; following the cluster");
@@ -76,9 +75,8 @@ pub(super) fn report(
     }
 }
 
-/// Resumes hooks that have paused because their cluster was replaced by one that lacks their keys.
-/// Writes a marker file to the state `directory`, which tells a hook to apply the new cluster's
-/// keys.
+/// Resumes hooks that have paused because a replacement cluster lacks their keys. A marker file in
+/// the state `directory` tells each hook to follow the new cluster anyway.
 ///
 /// An empty `names` selects all paused hooks. Returns the names of the selected hooks.
 pub(crate) fn accept_cluster(

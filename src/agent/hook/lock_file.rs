@@ -23,11 +23,8 @@ pub(super) fn lock(path: &Path) -> Result<File, TryLockError> {
         let metadata = file.metadata().map_err(TryLockError::Error)?;
         let locked = file.try_lock();
 
-        // Releases up to 0.3.0 created lock files that other users can open. Replace such a file,
-        // because any user could lock it and block the hook. `chmod` is not enough, because it does
-        // not affect descriptors that are already open.
-        //
-        // Replace the file only once, to avoid an endless loop on a file system that ignores modes.
+        // Replace a lock file that other users can open, because they could block the hook.
+        // Releases up to 0.3.0 created such files.
         let is_exposed = metadata.mode() & 0o077 != 0 && !has_replaced;
         let must_replace = is_exposed && (locked.is_ok() || is_held_by_reader(&metadata));
 
@@ -39,7 +36,9 @@ pub(super) fn lock(path: &Path) -> Result<File, TryLockError> {
             return locked.map(|()| file);
         }
 
+        // Remove the file, because `chmod` does not affect descriptors that are already open.
         fs::remove_file(path).map_err(TryLockError::Error)?;
+        // Replace it only once, to avoid an endless loop on a file system that ignores modes.
         has_replaced = true;
     }
 }
@@ -48,11 +47,8 @@ fn has_file_at(path: &Path, file: &Metadata) -> bool {
     fs::metadata(path).is_ok_and(|found| found.dev() == file.dev() && found.ino() == file.ino())
 }
 
-/// Returns whether the lock's holder opened the file read-only. Hooks always open it for writing,
-/// so such a holder is some other program, and the caller may replace the lock file.
-///
-/// This is inferred from `/proc`: some process has the file open read-only, and only the caller has
-/// it open for writing.
+/// Returns whether the lock's holder opened the file read-only, according to `/proc`. Such a holder
+/// is not a hook, because hooks always open the file for writing.
 fn is_held_by_reader(file: &Metadata) -> bool {
     let list = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten();
     let processes = list(Path::new("/proc")).filter(|entry| !entry.path().is_symlink());
@@ -64,6 +60,7 @@ fn is_held_by_reader(file: &Metadata) -> bool {
         .filter(|descriptor| has_file_at(&descriptor.path(), file))
         .filter_map(|descriptor| descriptor.metadata().ok())
         .partition(|link| link.mode() & 0o200 != 0);
+    // The caller is one writer. If there is no other, a reader must hold the lock.
     writers.len() == 1 && !readers.is_empty()
 }
 

@@ -48,9 +48,6 @@ struct Reporter {
 impl Lookout {
     /// Clears earlier warnings, and starts a background check for a misconfigured `key` setting.
     /// Must be called in a `LocalSet`.
-    ///
-    /// While the hook finds no keys, the check warns about similar keys: those in the other
-    /// keyspace (v2 or v3), and those that differ only by a leading slash.
     pub(super) fn start(
         name: Option<&str>,
         subjects: Vec<Subject>,
@@ -112,9 +109,8 @@ impl Drop for Lookout {
 }
 
 impl Reporter {
-    /// Warns if the hook's keys seem to have been written to the wrong place. While the hook finds
-    /// no keys, periodically looks for them in the other keyspace, and under the watched key with
-    /// its leading slash added or removed.
+    /// Periodically searches for misplaced keys while the hook finds none, and warns about a match.
+    /// For a hook on `/app`, tries `app` and the other keyspace (v2 or v3).
     async fn search(self, client: Arc<Client>, mut is_empty: watch::Receiver<bool>) {
         while is_empty.wait_for(|is_empty| *is_empty).await.is_ok() {
             let mut backoff = Backoff::new(SEARCH_AFTER, SEARCH_AFTER_MAX);
@@ -139,9 +135,8 @@ impl Reporter {
             }
 
             self.warn(|status| &mut status.elsewhere, None);
-            // Rate-limit the searches for keys that were written to the wrong place, such as the
-            // other keyspace. A search starts whenever the watched directory becomes empty, which
-            // happens often if the directory is a work queue.
+            // Rate-limit the searches. One starts each time the watched directory becomes empty,
+            // which happens often with a work queue.
             sleep(SEARCH_AFTER).await;
         }
     }

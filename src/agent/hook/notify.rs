@@ -63,8 +63,10 @@ impl Notify {
         Self { publisher, ..self }
     }
 
-    /// Marks all hooks as not running and publishes the final status. `is_stopped` is true if this
-    /// process was asked to exit. If it is false, the hooks are reported as dead.
+    /// Marks all hooks as not running and publishes the final status.
+    ///
+    /// Pass true for `is_stopped` if this process was asked to exit. Otherwise the exit counts as
+    /// unexpected, and the hooks are reported as dead.
     pub(super) async fn finish(&self, is_stopped: bool) {
         for (name, status) in self.hooks.borrow_mut().iter_mut() {
             status.process = None;
@@ -124,7 +126,6 @@ impl Notify {
     }
 
     /// Periodically reports status changes and sends systemd's watchdog keep-alive. Never returns.
-    /// This runs on the same thread as the watches, so a blocked watch trips the watchdog.
     pub(super) async fn maintain(&self) {
         if self.directory.is_none() && std::env::var_os("NOTIFY_SOCKET").is_none() {
             return std::future::pending().await;
@@ -141,6 +142,8 @@ impl Notify {
                 () = self.urgent_change.notified() => tokio::time::sleep(URGENT_REPORT_DELAY).await,
             }
 
+            // This loop shares a thread with the hooks' key watches. If a watch blocks the thread,
+            // the keep-alives stop, and systemd detects the hang.
             if limit.is_some() {
                 send(&[NotifyState::Watchdog]);
             }
@@ -168,9 +171,8 @@ impl Notify {
             return;
         };
 
-        // If another process wrote the status file, overwrite it now, because doing so requires the
-        // hook's lock. By the next periodic report, the hook may have stopped and released the
-        // lock.
+        // Take over another process's status file now, while this process holds the hook's lock.
+        // The lock may be released before the next periodic report.
         let path = directory.join(format!("{name}{EXTENSION}"));
         let is_foreign = status::read(&path).is_some_and(|status| status.is_foreign());
         if is_foreign && let Some(status) = self.hooks.borrow().get(name) {

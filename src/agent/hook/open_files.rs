@@ -6,12 +6,8 @@ use std::sync::OnceLock;
 
 use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
 
-/// The number of file descriptors that must stay free while a command is spawned, for the spawn
-/// itself and for concurrent file writes.
-///
-/// This process runs with a raised open-file limit, and lowers it during a spawn so that the
-/// command inherits the original limit. It skips the lowering if fewer than `SPARE` descriptors
-/// would stay free.
+/// The number of file descriptors that must stay free while the open-file limit is lowered to spawn
+/// a command. The spawn itself and concurrent file writes need them.
 const SPARE: rlim_t = 256;
 
 /// The soft limit on open files that this process started with. Set only if the limit was raised.
@@ -27,16 +23,14 @@ pub(crate) fn raise_open_files() {
     }
 }
 
-/// Calls `spawn` with the open-file limit temporarily lowered to its value at startup. This process
-/// runs with a raised limit. A child should not inherit that, because a high limit harms programs
-/// that use `select` or close every possible descriptor.
+/// Calls `spawn` with the open-file limit lowered to its value at startup, if possible. A child
+/// should not inherit the raised limit, which harms programs that use `select` or close every
+/// possible descriptor.
 ///
-/// The limit stays raised if lowering it would leave this process too few free descriptors.
-///
-/// The change affects the whole process, but calls cannot race, because all commands are spawned on
-/// one thread. Setting the limit only in the child would need either `pre_exec`, which is unsafe,
-/// or a wrapper program, which would hide spawn errors.
+/// The limit applies to the whole process, so all commands must be spawned on one thread.
 pub(super) fn with_original_limit<T>(spawn: impl FnOnce() -> T) -> T {
+    // Lower the limit for the whole process. Lowering it only in the child would need the unsafe
+    // `pre_exec`, or a wrapper program that hides spawn errors.
     let is_lowered = lower_limit().is_some();
     let child = spawn();
     if is_lowered {
@@ -48,6 +42,7 @@ pub(super) fn with_original_limit<T>(spawn: impl FnOnce() -> T) -> T {
 fn lower_limit() -> Option<()> {
     let original = *ORIGINAL.get()?;
     let most = usize::try_from(original.checked_sub(SPARE)?).ok()?;
+    // Keep the raised limit if the original would leave fewer than `SPARE` descriptors free.
     if fs::read_dir("/proc/self/fd").ok()?.nth(most).is_some() {
         return None;
     }

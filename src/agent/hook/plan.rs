@@ -107,13 +107,11 @@ impl HookPlan {
     }
 
     /// Returns the plan to start the hook with.
-    ///
-    /// If the hook is defined in a key and that definition was edited, the returned plan inherits
-    /// the rollout and rollback settings of the last definition that succeeded. Even an edit that
-    /// removes those settings is thus applied in turns, and rolled back if it fails.
     pub(crate) fn for_run(&self, directory: &Path, state: &Path) -> Self {
         let mut plan = self.clone();
 
+        // For a hook that is defined in a key, inherit the rollout and rollback settings of its
+        // last working definition. They then protect even an edit that removes them.
         if let Self::State(present) = &mut plan
             && let Some(hook) = present.read_previous_version()
             && let Ok(Self::State(previous)) = Self::new(&present.name, &hook, directory, state)

@@ -174,9 +174,7 @@ struct RunningHook {
 impl RunningHook {
     /// Asks the hook to stop, because it was removed or is replaced by the `next` version.
     fn stop(&self, next: Option<&Hook>) {
-        // If this is a state hook that is defined in a key, let it finish its current change or
-        // rollback before it stops (`Stage::Retiring`). That is unnecessary if the new definition,
-        // `next`, writes all of the same files, because it can then take over the change.
+        // The next version can take over a change in progress if it writes all of the same files.
         let can_hand_over = next.is_some_and(|next| {
             let writes = |dest| next.templates.iter().any(|template| &template.dest == dest);
             next.is_by_state()
@@ -186,6 +184,8 @@ impl RunningHook {
                     .iter()
                     .all(|template| writes(&template.dest))
         });
+        // Without such a handover, a state hook that is defined in a key must finish its change or
+        // rollback before it stops.
         let must_finish = self.hook.source.is_some() && self.hook.is_by_state() && !can_hand_over;
 
         let stage = if must_finish {
@@ -309,8 +309,8 @@ impl Service {
         };
 
         if !self.running.contains_key(&name) && (is_local || source.is_some()) {
-            // Keep `progress` from the last status file, because it lists the hook's watched keys.
-            // Without that list, the cluster could not tell which changes this host fails to apply.
+            // Reuse `progress` from the last status file, because it lists the hook's watched keys.
+            // The cluster needs that list to tell which key changes this broken hook is missing.
             let path = self.set.state.join(format!("{name}{}", status::EXTENSION));
             self.notify.update(&name, |status| {
                 status.directory = std::path::absolute(&self.set.directory).ok();
@@ -350,8 +350,8 @@ impl Service {
             status.source_obstacle = None;
             status.is_outdated = false;
 
-            // Reset the progress before the hook starts, so that no host report shows the new
-            // definition as already applied.
+            // Reset the progress before the hook starts. Otherwise, this host could report the old
+            // definition's success as that of the new one.
             if let HookPlan::State(plan) = &plan {
                 status.progress = Some(to_progress(plan));
             }
@@ -434,8 +434,7 @@ impl Service {
     }
 
     /// Returns whether `hook` must wait to start, because a removed hook that writes one of the
-    /// same files is still stopping. This happens when a hook is renamed. Applies only if both
-    /// hooks are defined in keys.
+    /// same files is still stopping. This happens when a hook that is defined in a key is renamed.
     fn awaits_files(&self, hook: &Hook) -> bool {
         let mut busy = self
             .running

@@ -36,8 +36,11 @@ pub(crate) struct Shutdown {
 impl Shutdown {
     /// Starts listening for SIGINT and SIGTERM. Must be called in a Tokio runtime.
     ///
-    /// The first signal prevents new commands from starting. Running commands get SIGTERM after the grace period or at the
-    /// second signal, and SIGKILL after a further [`KILL_AFTER`] or at the third signal.
+    /// - At the first signal, no more commands are started.
+    /// - After the grace period, running commands get SIGTERM.
+    /// - After a further [`KILL_AFTER`], they get SIGKILL.
+    ///
+    /// Each additional signal skips the current wait.
     ///
     /// # Errors
     ///

@@ -62,12 +62,8 @@ impl HookTask {
 
             let may_restart = self.is_from_key && *self.stage.borrow() == Stage::Running;
             match ended {
-                // Exit code 0 asks for a restart, which the next iteration performs. After its
-                // definition in a key is edited, a hook keeps its old rollout and rollback settings
-                // until the new definition has succeeded once. It then restarts if those settings
-                // have changed.
-                //
-                // The new settings may take the hook out of its old rollout, so wake the task that
+                // The hook has exited so that this loop restarts it with edited rollout or rollback
+                // settings. It might no longer belong to its old rollout, so wake the task that
                 // unregisters this host from unused rollouts.
                 Ok(0) if may_restart => self.leaving.notify_one(),
 

@@ -184,20 +184,16 @@ pub(super) fn to_index(revision: i64) -> u64 {
     revision.try_into().unwrap_or(0)
 }
 
-/// Returns the first of these ranges that the user may read, or range 2 if none is readable:
-///
-/// 1. The watched key with its descendants.
-/// 2. Only the descendants.
-/// 3. Only the watched key.
-///
-/// For example, if the watched key is `/a`, permission for the prefix `/a/` allows only range 2.
-/// Range 1 also contains `/a` itself, and siblings such as `/a-b` that sort between `/a` and `/a/`.
+/// Returns the widest range of the watched keys that the user is allowed to read. If nothing is
+/// readable, returns the range of the watched key's descendants.
 async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest, Coverage), Error> {
     let [exact, below] = to_ranges(subject);
     if !subject.recursive {
         return Ok((exact, Coverage::Whole));
     }
 
+    // Try the key together with its descendants. For `/a`, this range also contains siblings such
+    // as `/a-b`, so permission for `/a` and the prefix `/a/` is not enough.
     let whole = RangeRequest {
         key: exact.key.clone(),
         ..below.clone()
@@ -206,6 +202,7 @@ async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest,
         return Ok((whole, Coverage::Whole));
     }
 
+    // Fall back to only the descendants, or else to only the key.
     Ok(
         match (
             may_read(client, &below).await?,
@@ -250,16 +247,13 @@ async fn may_read(client: &Client, range: &RangeRequest) -> Result<bool, Error> 
 }
 
 /// Waits until the user's permission to read the watched keys differs from `known`, and then
-/// returns an error that ends the watch. Polls, because the server does not notify a watch of new
-/// permissions.
-///
-/// With `Whole` or `Prefix` coverage, the user can already read all that a hook normally needs.
-/// Once a poll has confirmed such a `known`, this function stops polling and never returns.
+/// returns an error that ends the watch.
 async fn wait_for_permission_change(
     client: Arc<Client>,
     subject: Subject,
     known: Coverage,
 ) -> Error {
+    // Poll, because the server does not notify a watch of new permissions.
     loop {
         tokio::time::sleep(RECHECK_AFTER).await;
         match find_range(&client, &subject).await {
@@ -269,6 +263,7 @@ async fn wait_for_permission_change(
                     message: String::from("the permissions of the user have changed"),
                 };
             }
+            // The user can read all that a hook normally needs, so stop polling and never return.
             Ok(_) if !known.is_partial() => return std::future::pending().await,
             Ok(_) | Err(_) => {}
         }
@@ -305,9 +300,8 @@ impl RunningWatch {
             error = &mut self.outdated => return Err(error),
         };
 
-        // A watch covers only the keys that were readable when it was created, even after it
-        // reconnects. If a new permission could make more keys readable (`may_widen`), poll for a
-        // permission change. When one occurs, `self.outdated` completes and ends this watch.
+        // If a new permission could make more keys readable, start polling for one. This watch
+        // would miss those keys, because its range stays the same even after it reconnects.
         let is_resumed_prefix = self.coverage == Coverage::Prefix && self.is_continuous();
         let may_widen = self.coverage.is_partial() || is_resumed_prefix;
         if may_widen && matches!(event, WatchEvent::Established { .. }) {

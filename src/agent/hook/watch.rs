@@ -76,11 +76,10 @@ impl Watch {
         }
     }
 
-    /// Returns whether this watch's key range differs from `listed`, the range that the latest read
-    /// of the keys covered.
+    /// Returns whether this watch covers different keys than the latest read did (`listed`).
     ///
-    /// A v3 read or watch covers only the range that the user may read. If the user gains a
-    /// permission, a new read covers more keys, but a running watch keeps its original range.
+    /// For example, after a v3 user gains a read permission, a new read covers more keys. A running
+    /// watch keeps its original range.
     pub(super) fn differs_from(&self, listed: Coverage) -> bool {
         matches!(self, Self::V3(RangeWatch::Running(running)) if running.coverage != listed)
     }

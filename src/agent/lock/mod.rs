@@ -40,9 +40,8 @@ pub(crate) use tie::{Contender, Turn};
 /// The offset that is added to a fatal signal's number to form the exit code, as in a shell.
 pub(crate) const CODE_SIGNALLED: i32 = 128;
 
-/// The maximum time to wait, after a signal, for an in-flight request that creates this process's
-/// key in the lock queue. The process then removes the key before it exits. A leftover key would
-/// block the lock until its TTL expires.
+/// How long a process that is interrupted while joining the lock's queue waits for its key to be
+/// created, so that it can remove the key. A leftover key would block the lock until it expires.
 const CREATE_GRACE: Duration = Duration::from_secs(2);
 
 /// The time allowed, once the lock is granted, for finding out whether this host is drained. A
@@ -136,10 +135,10 @@ impl Job<'_> {
             node.wait_for_rivals(&mut rivals).await?;
 
             let deadline = *deadline.get_or_insert(clock::now() + DRAIN_CHECK_TIMEOUT);
-            // Refresh the host's drain state, because a drained host must not use the lock. If the
-            // request fails, use the last known state. It should be recent, since the cluster was
-            // reachable when it granted the lock a moment ago.
+            // Refresh the host's drain state, because a drained host must not use the lock.
             let checked = self.drain.check((ttl / 6).min(CHECK_TIMEOUT)).await;
+            // If the refresh has failed, this uses the last known state. That state should be
+            // recent, because the cluster granted the lock a moment ago.
             match (self.drain.state(), checked) {
                 (HostState::Drained(_), _) => return Ok(false),
                 (HostState::Active, _) if clock::now() + ttl / 2 < node.deadline => {

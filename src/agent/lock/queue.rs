@@ -138,10 +138,9 @@ impl<'c> QueueNode<'c> {
 
         loop {
             if now() >= self.renew_at {
-                // Extend `deadline`, the earliest time at which this process's queue key may
-                // expire, because `renew` gives up shortly before it. If a leader election delayed
-                // the key's creation, `renew` could otherwise give up without trying. Extending is
-                // safe, because the lock is not held yet.
+                // Give `renew` time to try. It gives up shortly before `deadline`, which can
+                // already be close if an election delayed the key's creation. Extending the
+                // deadline is safe, because the lock is not held yet.
                 self.deadline = self.deadline.max(now() + self.ttl / 2);
                 self.renew().await?;
             }
@@ -277,10 +276,8 @@ impl<'c> QueueNode<'c> {
                     if self.unconfirmed.is_none() {
                         return Err(LockError::Removed(self.directory.clone()));
                     }
-                    // This renewal also changes the key's value, and expects the old value as
-                    // `prevValue`. That condition fails if an earlier attempt succeeded but its
-                    // response was lost. Assume that this happened, and retry with the new value as
-                    // `prevValue`.
+                    // An earlier attempt may have written the new value, and only its response was
+                    // lost. Retry with the new value as `prevValue`.
                     self.confirm_value();
                 }
                 // Remember the latest error, but never replace a server's refusal with a connection

@@ -18,20 +18,16 @@ use crate::host::stderr;
 use crate::proto::{KeyValue, RangeRequest, SortOrder, SortTarget};
 use crate::util::backoff::Backoff;
 
-/// The backoff for polling a lock in the keyspace (v2 or v3) that this process does not use. A v2
-/// lock and a v3 lock of the same name exclude each other, so a process that is first in line for
-/// one must also wait until the other is free.
+/// The backoff for polling the lock of the same name in the other keyspace (v2 or v3), until that
+/// lock is free too.
 const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
 /// The timeout for reading a lock's v2 and v3 queues. It is longer than a member's own timeout for
 /// a request during a leader election.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The number of consecutive failures to check a lock in the other keyspace (v2 or v3) at which the
-/// error is shown to the user.
-///
-/// After this many failures, a process that wants a v3 lock and cannot connect to the v2 API may
-/// assume that the server has only the v3 API.
+/// The number of consecutive failures to read the other keyspace (v2 or v3) after which the problem
+/// counts as lasting, and is shown to the user.
 const FAILURES_MAX: u32 = 5;
 
 /// A failure to read the lock's queue in the other keyspace (v3 for a v2 lock, and vice versa).
@@ -48,8 +44,8 @@ enum Unread {
     /// same lock.
     #[error("{0}")]
     Hidden(String),
-    /// This client may not read the lock's exact name in the other keyspace. It can read other
-    /// spellings of the name, such as `a` for `/a`, and found no holder there.
+    /// This client lacks permission to read the lock in the other keyspace. It could check only
+    /// other spellings of the lock's name, such as `a` for `/a`, and found no holder there.
     #[error("{0}")]
     PartlyHidden(String),
 }
@@ -68,10 +64,6 @@ pub(crate) struct Rivals {
     polling: Backoff,
     failures: u32,
     /// Whether any process was ever seen queueing for this lock in the other keyspace (v2 or v3).
-    ///
-    /// This decides what happens if that keyspace cannot be read at all. If false, the command may
-    /// start anyway, with a warning. If true, the command waits, because the other process may hold
-    /// the lock.
     has_seen_any: bool,
     last_line: String,
 }
@@ -93,12 +85,11 @@ impl Rivals {
     }
 
     /// Checks for holders and waiters of the same lock in the other keyspace (v2 or v3), with a
-    /// linearizable read. Returns the next step for `contender`. Sleeps before returning
-    /// [`Turn::Wait`].
+    /// linearizable read. Returns the next step for `contender`, and sleeps first if that is to
+    /// wait.
     ///
-    /// For a v3 lock, this method may take repeated connection failures to mean that the server has
-    /// no v2 API, and let the job run. An outage causes the same failures. To rule that out, the
-    /// caller must check between calls that the v3 API still responds.
+    /// For a v3 lock, the caller must verify between calls that the v3 API still responds.
+    /// Otherwise, an outage could be mistaken for a server without the v2 API.
     pub(crate) async fn check(&mut self, contender: &Contender) -> Turn {
         let read = self.read_anywhere().await;
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
@@ -106,10 +97,13 @@ impl Rivals {
         let is_lasting = self.failures >= FAILURES_MAX;
         let name = &self.name;
         let other = if self.api == Api::V2 { "v3" } else { "v2" };
+        // Decide whether to run the job, with a warning, even though the read has failed.
         let may_run_blind = match read {
             Err(Unread::PartlyHidden(_)) => true,
+            // A process that was seen there earlier could still hold the lock.
             _ if self.has_seen_any => false,
             Err(Unread::Hidden(_)) => true,
+            // If connections to the v2 API keep failing, assume that the server has only v3.
             Err(Unread::Disconnected(_)) => is_lasting && self.api == Api::V3,
             Ok(_) | Err(Unread::Unavailable(_)) => false,
         };
@@ -157,14 +151,11 @@ impl Rivals {
         }
     }
 
-    /// Finds the processes that are first in line for this lock in the other keyspace: v3 if this
-    /// process uses v2, and vice versa. Locks of the same name exclude each other across the two
-    /// keyspaces.
-    ///
-    /// Falls back to the local daemon's socket if the configured endpoints give no access to the
-    /// other keyspace. For example, after a migration from etcd, only the local socket serves v2.
+    /// Returns the processes that are first in line for this lock in the other keyspace (v2 or v3).
     async fn read_anywhere(&mut self) -> Result<Vec<Contender>, Unread> {
         let read = self.read().await;
+        // Try the local daemon's socket if the configured endpoints give no access to that
+        // keyspace. For example, after a migration from etcd, only the socket serves v2.
         if matches!(read, Err(Unread::Hidden(_) | Unread::PartlyHidden(_)))
             && let Some(daemon) = self.daemon.take()
             && let Some(socket) = daemon.find_socket_in(&self.client).await
@@ -212,11 +203,8 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
         Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
             return Ok(Vec::new());
         }
-        // The server does not support the v2 request. If the response has no store index, the
-        // server is etcd 3 with its v2 API turned off, so nobody can hold a v2 lock.
-        //
-        // A response with an index comes from oxetcd, where a v2 lock may still be held through
-        // another endpoint. The next arm treats that case as an error.
+        // The server is etcd 3 with its v2 API turned off, so nobody can hold a v2 lock. The
+        // missing index rules out oxetcd, which could still serve v2 at another endpoint.
         Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
             return Ok(Vec::new());
         }
@@ -326,13 +314,11 @@ fn list_prefixes(name: &str) -> Vec<String> {
     prefixes
 }
 
-/// Returns whether `found` is the key of another process that holds or waits for the lock. Such a
-/// key consists of `prefix` and the key's lease ID in hex, so ordinary data and nested locks do not
-/// match.
-///
-/// Ignores the key of a lock holder that has started this process, because waiting for that holder
-/// would deadlock.
+/// Returns whether `found` is the key of a process that holds or waits for the lock. Ignores a
+/// holder that has started this process, because waiting for it would deadlock.
 fn is_contender(found: &KeyValue, prefix: &str) -> bool {
+    // A lock's key is `prefix` plus its lease ID in hex. Ordinary data and nested locks do not
+    // match.
     found.lease != 0
         && found.key == format!("{prefix}{:x}", found.lease)
         && !is_inherited("ETCD_LOCK_KEY", &found.key)

@@ -24,6 +24,8 @@ impl Terminal {
         SigSet::from(Signal::SIGTTOU).thread_block().ok()?;
 
         let terminal = Self { device, command };
+        // Give the command the terminal now, unless another process may need it. In that case, the
+        // command gets the terminal only when it tries to use it.
         if !may_be_shared() {
             terminal.lend();
         }
@@ -65,9 +67,6 @@ impl Drop for Terminal {
 ///
 /// - Stdout is a pipe, which may lead to a pager.
 /// - Stdin is a device such as `/dev/null`, as when a script starts this process with `&`.
-///
-/// The command that runs under the lock is then moved to the foreground only when it tries to use
-/// the terminal, instead of at once.
 fn may_be_shared() -> bool {
     let kind = |path| std::fs::metadata(path).map(|metadata| metadata.file_type());
     kind("/dev/stdout").is_ok_and(|kind| kind.is_fifo())

@@ -34,9 +34,9 @@ pub(crate) struct Contender {
 pub(crate) enum Turn {
     Run,
     Wait,
-    /// Let the processes that want the same lock in the other keyspace (v2 or v3) go first. Holds a
-    /// marker with their IDs, such as `after=12,34`. The caller must prepend the marker to the
-    /// value of its queue key, where those processes read it, and then wait.
+    /// Let the processes that want the same lock in the other keyspace (v2 or v3) go first. To tell
+    /// them, the caller must prepend this string, such as `after=12,34`, to its lock key's value.
+    /// The caller then waits.
     Yield(String),
 }
 
@@ -55,19 +55,20 @@ impl Contender {
         }
     }
 
-    /// Decides whether this process takes the lock, waits, or lets `rivals` go first.
+    /// Decides whether this process takes the lock, waits, or lets `rivals` go first. This process
+    /// is first in line in the keyspace `api`, and the rivals are first in line in the other
+    /// keyspace.
     ///
-    /// A v2 lock and a v3 lock of the same name exclude each other, but have separate queues. This
-    /// process heads the queue in the keyspace `api`, and each rival heads a queue in the other
-    /// keyspace. There can be several rivals, because v3 has a queue for each spelling of the name,
-    /// such as `a` and `/a`.
+    /// There can be several rivals, because v3 has separate queues for `a` and `/a`.
     pub(super) fn decide(&self, api: Api, rivals: &[Self]) -> Turn {
         if rivals.iter().all(|rival| rival.after.contains(&self.id)) {
             return Turn::Run;
         }
 
         let must_yield = |rival: &Self| match api {
+            // A v2 process yields only once, so that the keyspaces alternate.
             Api::V2 => self.after.is_empty(),
+            // A v2 rival that has yielded before will not do so again, so yield to it.
             Api::V3 => !rival.after.is_empty() && !self.after.contains(&rival.id),
         };
         if !rivals.iter().any(must_yield) {

@@ -19,16 +19,17 @@ use crate::fleet::rollout::Cause;
 /// The maximum wait for the services to be announced again after a cancelled reboot.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Completes the pending reboot: ends the drain that the reboot began, waits until the host is back
-/// in service, and then releases the cluster's reboot lock. If the host has not rebooted yet,
-/// cancels the reboot if that is still possible.
+/// Completes the pending reboot. Ends the drain that the reboot began, waits until the host is back
+/// in service, and releases the cluster's reboot lock.
+///
+/// If the host has not rebooted yet, tries to cancel the reboot instead.
 pub(crate) async fn finish(session: &impl RebootSession) -> Result<(), RebootError> {
     let mut progress = Progress::default();
     let boot = system::read_boot_id().await?;
 
     loop {
-        // Release the file lock after each iteration. This loop may never end if the host stays
-        // unhealthy, and `etcdctl reboot` needs the same lock.
+        // `try_open` locks the file. Hold that lock for one iteration only, because `etcdctl
+        // reboot` needs it too, and this loop can run forever on an unhealthy host.
         let Some(record) = PendingFile::try_open()? else {
             progress.wait_for("etcdctl reboot").await;
             continue;
@@ -131,9 +132,7 @@ async fn advance(
     }
 }
 
-/// Describes what the reboot still waits for after the service `key` has been announced again. That
-/// is either a hook, such as a load balancer's, that has yet to apply the announcement, or the end
-/// of the service's `stop-delay`.
+/// Describes what a reboot is still waiting for after the service `key` has been announced again.
 fn describe_settling(key: &str, services: &[Item]) -> String {
     let follower = services
         .iter()
@@ -141,6 +140,7 @@ fn describe_settling(key: &str, services: &[Item]) -> String {
         .find_map(|service| service.announcer.as_ref()?.waits_for.as_ref());
 
     match follower {
+        // A hook, such as a load balancer's, has yet to apply the announcement.
         Some(follower) => format!(
             "{} to apply the return of {key}",
             describe_follower(follower)
@@ -186,8 +186,8 @@ pub(super) async fn give_back(
         // as outdated.
         daemon.end_drain().await?;
 
-        // Wait for this host's services to come back. The next host may reboot as soon as the lock
-        // is released.
+        // Wait for this host's services to come back before releasing the reboot lock, which lets
+        // the next host go down. Skip the wait if an operator's drain keeps them withdrawn.
         let is_returning =
             has_drain(Some(&records), Cause::Reboot) && !has_drain(Some(&records), Cause::Operator);
         let start = Instant::now();

@@ -24,14 +24,8 @@ use crate::fleet::report::{DEAD, Items, NOT_RUNNING, Role};
 use crate::fleet::rollout::advice::{format_command, format_override, format_release};
 use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, QueueStatus, Verdict};
 
-/// The initial limit on how long a reboot waits for a failing hook.
-///
-/// Before a reboot, the host is drained, and hooks such as a load balancer's must apply the
-/// withdrawal of its services. If one of those hooks is still failing at this limit, the host ends
-/// the drain and starts a new attempt.
-///
-/// The limit doubles with each attempt, up to `FOLLOWER_GRACE_MAX`. The drain itself may be what
-/// makes the hook fail, and frequent attempts would then make the services flap.
+/// How long the first reboot attempt waits for a failing hook, such as a load balancer's, to drop
+/// this host's services. After that, the host ends its drain and tries again.
 const FOLLOWER_GRACE_MIN: Duration = Duration::from_secs(5);
 const FOLLOWER_GRACE_MAX: Duration = Duration::from_secs(80);
 
@@ -57,9 +51,8 @@ struct Reboot<'a, S> {
     /// The locked file that records the pending reboot, or `None` while this process does not hold the file lock.
     record: Option<PendingFile>,
     pending: Option<Pending>,
-    /// The time at which this process first saw that the host is drained. The drain's timeouts
-    /// count from this time. It is reset during a cluster outage, because announcers cannot
-    /// withdraw their keys then.
+    /// The start of the drain's timeouts: when this process first saw that the host is drained. A
+    /// cluster outage restarts the timeouts.
     drained_at: Option<Instant>,
     /// The reason why this reboot waits in the cluster's queue, and the time at which that reason first appeared.
     queued: Option<(Obstacle, Instant)>,
@@ -135,11 +128,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     }
 
     /// Asks the local daemon for this host's name and role.
-    ///
-    /// A daemon that is still starting may have no socket yet, and would look like a missing
-    /// daemon. So this function first fails if the cluster does not respond, which it tests by
-    /// reading the reboot lock.
     async fn identify(&mut self) -> Result<(), RebootFailure> {
+        // Read the lock only to check that the cluster responds. Otherwise, a daemon that is still
+        // starting and has no socket yet would be mistaken for a missing daemon.
         Lock::read(self.session.client()).await?;
 
         if let Some(daemon) = Daemon::find(self.session) {
@@ -281,13 +272,10 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 return Ok(Some(RebootPause::Restraint(reason)));
             }
             RebootStep::WaitFor(reason) if is_locked_out => {
-                // This host cannot take the reboot lock. The cluster's reboot queue is separate
-                // from that lock, and knows hosts only by name. If no lock holder has a name, the
-                // queue cannot see that this host is blocked. Leave the queue in that case, so that
-                // this host does not hold up the hosts behind it.
-                //
-                // A lock without a named holder is either blocked by its `--max` limit, or held by
-                // locksmith (CoreOS's reboot manager), which records only a machine id.
+                // Leave the cluster's reboot queue if the queue cannot see what blocks this host,
+                // so as not to hold up other hosts. The queue sees only lock holders that have a
+                // host name. It misses the lock's `--max` limit, and locksmith (CoreOS's reboot
+                // manager), which records no name.
                 if lock.holders.iter().all(|holder| holder.name.is_none()) {
                     self.leave_queue().await?;
                 }
@@ -324,12 +312,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(Some(RebootPause::Nothing))
     }
 
-    /// Reports that the reboot is waiting for a failing hook, such as a load balancer's, to apply
-    /// the withdrawal of this host's services.
-    ///
-    /// Once the host has been drained for `follower_grace`, cancels this reboot attempt by ending
-    /// the drain and releasing the reboot lock. Does not cancel if the reboot may already have
-    /// begun.
+    /// Reports that the reboot is waiting for a failing hook, such as a load balancer's, to drop
+    /// this host's services. Cancels this attempt after `follower_grace`, unless the reboot might
+    /// already have begun.
     async fn wait_for_failing_follower(&mut self, failure: &str) -> Result<(), RebootFailure> {
         let command = format_override(self.own.label(), None);
         self.progress
@@ -343,6 +328,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             .is_some_and(|since| since.elapsed() >= self.follower_grace);
         if is_overdue && self.is_revocable() {
             self.end_attempt().await?;
+            // Wait longer next time. If the drain itself makes the hook fail, frequent attempts
+            // would make the services flap.
             self.follower_grace = FOLLOWER_GRACE_MAX.min(self.follower_grace * 2);
             self.progress
                 .show("called this attempt off, because a follower is failing; trying again");
@@ -367,9 +354,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             );
         }
 
-        // Save a new pending-reboot record. First discard any record of an earlier attempt, with
-        // its list of services to wait for after the reboot. That list is obsolete, because the
-        // earlier attempt no longer holds the reboot lock.
+        // Start a new pending-reboot record. An earlier attempt no longer holds the reboot lock, so
+        // the list of services that it saved is obsolete.
         self.pending = None;
         self.save(|_| {})?;
         if self.queued.is_none() {
@@ -393,9 +379,6 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     /// Drains this host if the cluster allows it to go down now. If the host must wait, releases
     /// the reboot lock, but keeps the host's place in the reboot queue.
-    ///
-    /// The pending-reboot file stays on disk while waiting, so that the queue entry can be cleaned
-    /// up even if this process is killed.
     async fn drain(&mut self, services: &[LocalService]) -> Result<RebootPause, RebootFailure> {
         self.note_services(services)?;
         let Some(daemon) = &self.daemon else {
@@ -426,6 +409,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         if self.is_revocable()
             && let Some(pending) = &self.pending
         {
+            // Release the lock, but keep the pending-reboot file. It allows the queue entry to be
+            // cleaned up even if this process is killed.
             give_back(self.session, pending).await?;
         }
 
@@ -436,9 +421,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     /// Removes this host's reboot request from the cluster's queue. A request that stayed queued
     /// while the host cannot reboot would hold up other hosts.
     async fn leave_queue(&mut self) -> Result<(), RebootFailure> {
-        // Withdraw the request only if this host is not drained. The cluster drains a host when it
-        // grants the reboot, so a drain means that the request is no longer waiting. `self.queued`
-        // can still be set then, if the response was lost.
+        // If this host is drained, the cluster has already granted the reboot, so there is nothing
+        // to withdraw. `self.queued` can still be set if that response was lost.
         if let (Some(daemon), Some(_), None) = (&self.daemon, &self.queued, self.drained_at) {
             daemon.leave_queue().await?;
         }
@@ -446,13 +430,11 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(())
     }
 
-    /// Returns whether the caller must ask the local daemon for this host's name and role
-    /// (`identify`). That is needed if the daemon became available only after this reboot attempt
-    /// began.
-    ///
-    /// Returns false if this attempt may already hold the reboot lock, because a holder's identity
-    /// must not change.
+    /// Returns whether a local daemon has appeared since this reboot began, and should now be asked
+    /// for this host's name and role.
     fn has_new_daemon(&self) -> bool {
+        // A lock holder's identity must not change, so ignore the daemon if this attempt might
+        // already hold the reboot lock (`is_revocable`).
         self.daemon.is_none() && !self.is_revocable() && Daemon::find(self.session).is_some()
     }
 
@@ -544,19 +526,17 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     }
 }
 
-/// Describes the rollout turn on this host that the reboot must wait for, if any.
-///
-/// From cluster version 5 on, turns and reboots share one queue (`has_shared_queue`). If the reboot
-/// is about to enter that queue (`will_ask`), returns `None`, because the queue makes the reboot
-/// wait. Otherwise, only a turn whose command is running counts.
-///
-/// Below version 5, any turn that the host holds counts.
+/// Describes the rollout turn on this host that the reboot must wait for, if any. `will_ask` means
+/// that the reboot is about to enter the cluster's queue.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
+    // From cluster version 5 on, turns and reboots share that queue, so the queue itself makes the
+    // reboot wait.
     if records.has_shared_queue && will_ask {
         return None;
     }
 
     let turn = if records.has_shared_queue {
+        // Wait only for a turn whose command is running.
         records.running.first()?
     } else {
         records.turns.first()?

@@ -1,8 +1,7 @@
-//! Reads and changes the reboot lock.
+//! Reads and changes the reboot lock, which is shared with locksmith, CoreOS's reboot manager.
 //!
-//! The lock is shared with locksmith, CoreOS's reboot manager, which drops unknown fields when it
-//! rewrites the lock. A separate key therefore stores each holder's host name, and whether the
-//! holder is a worker. One transaction updates both that key and the lock.
+//! A separate key stores a holder's host name and whether it is a worker, because locksmith drops
+//! unknown fields from the lock. One transaction updates both keys.
 
 use std::sync::Arc;
 
@@ -106,8 +105,7 @@ impl Lock {
         self.write(client, Some(set)).await
     }
 
-    /// Releases the reboot lock for `holder`. Rewrites the lock's key even if `holder` does not
-    /// hold the lock, so that any in-flight attempt to take the lock fails its compare-and-swap.
+    /// Releases the reboot lock for `holder`.
     pub(crate) async fn release(
         mut self,
         client: &Client,
@@ -121,6 +119,8 @@ impl Lock {
         let delete = json!({"action": "delete", "key": Note::key(&holder.id)});
         let has_note = is_held && holder.name.is_some();
         let note_change = if has_note { Some(delete) } else { None };
+        // Write the lock's key even if `holder` did not hold the lock. Any attempt to take the lock
+        // that is still in flight then fails its compare-and-swap.
         self.write(client, note_change).await
     }
 

@@ -38,9 +38,9 @@ use crate::host::systemd;
 /// The delay before the state of the host and cluster is read again.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The maximum wait for a change of the reboot lock or the reboot queue, after which they are read
-/// again anyway. Also the time after which a reboot asks to overtake a host that is ahead of it in
-/// the queue but has not taken its turn.
+/// How long to wait for the reboot lock or the reboot queue to change before rereading it.
+///
+/// Also how long a host waits for the one ahead of it to take its turn, before asking to go first.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout for the requests of one step of a reboot.

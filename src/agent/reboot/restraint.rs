@@ -60,9 +60,8 @@ async fn find_inhibitor() -> Option<String> {
         return inhibitors.iter().find_map(describe_blocking);
     }
 
-    // logind has not responded. That alone must not delay the reboot, because the host may have no
-    // D-Bus or logind. Delay it only if there is a file in `INHIBITORS`, where logind keeps one
-    // file per inhibitor lock.
+    // logind has not responded, perhaps because the host has no D-Bus or logind. Delay the reboot
+    // only if an inhibitor exists: logind keeps one file for each in `INHIBITORS`.
     let has_any = fs::read_dir(INHIBITORS).is_ok_and(|mut files| files.next().is_some());
     has_any.then(|| {
         format!("systemd-logind to list the inhibitors in {INHIBITORS}; see systemd-inhibit --list")

@@ -55,9 +55,8 @@ fn read_id(path: &str) -> Result<String, RebootError> {
 /// the middle of an upgrade, so the reboot must wait until the package manager has finished.
 pub(super) fn find_package_change() -> Option<String> {
     let is_locked = |path: &&str| {
-        // Look only for a write lock on the package manager's lock file, by asking whether a read
-        // lock could be taken. Ignore read locks, because any user who can read the file could take
-        // one to delay the reboot.
+        // Probe with a read lock, which conflicts only with a write lock. Other read locks must not
+        // count, because any user who can read the file could take one to delay the reboot.
         let probe = Flock::from(FlockType::ReadLock);
         File::open(path).is_ok_and(|file| matches!(fcntl_getlk(&file, &probe), Ok(Some(_))))
     };

@@ -71,8 +71,8 @@ impl RebootWindow {
 
     /// Returns the time at which the window next opens, or `None` while it is open.
     ///
-    /// If a daylight saving change skips the start time, the window opens later by the length of the gap. If the start time
-    /// occurs twice, the window opens at the first occurrence.
+    /// If daylight saving time skips from 02:00 to 03:00, a window that starts at 02:30 opens at
+    /// 03:30. If 02:30 occurs twice, the window opens at the first occurrence.
     pub(crate) fn find_opening(&self, now: &Zoned) -> Option<Zoned> {
         let dates = now.date().saturating_sub(8.days()).series(1.day());
         let is_open = |start: &Zoned| now.duration_since(start).unsigned_abs() <= self.length;

@@ -14,11 +14,12 @@ use crate::fleet::rollout::to_service_keys;
 /// down.
 const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
 
-/// How long a reboot waits, after `stop-delay`, for a hook such as a load balancer's to confirm a
-/// service's withdrawal. After this time, the reboot proceeds with a warning.
+/// How long a reboot waits for a hook, such as a load balancer's, to confirm that it has removed
+/// this host's service. The time starts after `stop-delay`. When it runs out, the reboot proceeds
+/// with a warning.
 ///
-/// The timeout does not apply if the cluster requires the confirmation (`needs_followers`), as it
-/// normally does for a healthy instance of a redundant service.
+/// It applies only to optional confirmations. For a healthy instance of a redundant service, the
+/// cluster normally makes the confirmation mandatory.
 const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a reboot still waits for while the host is being drained.
@@ -39,17 +40,17 @@ pub(super) struct DrainProgress {
 impl DrainProgress {
     /// Determines what a drain that began `age` ago is still waiting for.
     ///
-    /// The drain waits for hooks, such as a load balancer's, to apply the removal of each service's
-    /// key. If a hook is slow or failing, the drain normally warns and stops waiting.
-    ///
-    /// `needs_followers` lists the services for which the drain must keep waiting, because a reboot
-    /// would drop their traffic. This does not apply to a service whose health check is failing.
+    /// `needs_followers` lists the services whose removal must be confirmed by the hooks that watch
+    /// them, such as a load balancer's. For other services, the drain warns and stops waiting if a
+    /// hook fails or takes too long.
     pub(super) fn of(items: &Items, needs_followers: &[String], age: Duration) -> Self {
         let mut progress = Self::default();
         let is_within_timeout = age < DRAIN_TIMEOUT;
 
         for service in &items.services {
             if service.is_settling {
+                // Require confirmation for a listed service, so that the reboot drops none of its
+                // traffic. Exempt a service whose health check is already failing.
                 let is_required = contains_key(needs_followers, service.key_or_name())
                     && service.is_failing != Some(true);
                 progress.add_settling(service, is_required, age);

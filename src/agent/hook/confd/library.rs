@@ -17,9 +17,9 @@ const SEQUENCE_MAX: i64 = 100_000;
 
 /// Calls the confd or Go template function `name`.
 pub(super) fn call(name: &str, arguments: &[Value]) -> Result<Value, Error> {
-    // A template fails if it prints a control character, such as a line break, from a string that
-    // is not marked as safe. Mark this function's result as safe if its control characters come
-    // from the template itself, but never if they come from a key's value.
+    // A template can print a control character, such as a line break, only from a string marked as
+    // safe. Mark the result as safe only if all arguments were already printable, so that a key's
+    // value cannot inject lines.
     let to_value = |text: String| {
         if find_control(&text).is_some() && arguments.iter().all(is_clean) {
             Value::from_safe_string(text)

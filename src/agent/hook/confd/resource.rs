@@ -300,7 +300,7 @@ fn scalar(text: &str) -> String {
 }
 
 /// Formats a template as a YAML literal block for the `inline` setting. The template must begin
-/// with a Jinja tag. YAML would take leading spaces for the block's indentation.
+/// with a Jinja tag, so that it has no leading spaces that YAML would mistake for indentation.
 fn block(text: &str) -> String {
     // Fall back to a quoted string for characters that YAML forbids or treats as line breaks.
     let is_break = |letter: char| {

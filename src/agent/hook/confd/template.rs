@@ -42,11 +42,8 @@ enum Block {
 struct Scope {
     block: Block,
     dot: Option<Code>,
-    /// The Jinja code for each Go variable.
-    ///
-    /// The code is `None` once the template has sorted or reversed a list in the variable. confd
-    /// reorders the list in place, but the Jinja translation does not, so later uses of the
-    /// variable cannot be translated.
+    /// The Jinja code for each Go variable. `None` marks a list that can no longer be used, because
+    /// confd has sorted or reversed it in place, and the translation cannot do that.
     variables: HashMap<String, Option<Code>>,
     /// The variables declared in the block's condition, which stay visible in its `else` branch.
     condition_variables: HashMap<String, Option<Code>>,
@@ -144,11 +141,8 @@ impl Translation {
             self.macros.insert(name.to_owned(), jinja_name);
         } else if let Some((name, _)) = rest.strip_prefix('$').and_then(|rest| rest.split_once('='))
         {
-            // Record each variable that is reassigned (`$x = ...`). `bind` stores those variables
-            // in Jinja namespace objects, because a plain Jinja assignment does not outlast a loop.
-            //
-            // This branch also matches a declaration (`$x := ...`). That is harmless, because the
-            // recorded name `x :` matches no variable.
+            // Record a reassignment (`$x = ...`). A declaration (`$x := ...`) also gets here, but
+            // is harmless: it records the name `x :`, which matches no variable.
             self.mutable.insert(name.trim().to_owned());
         }
     }
@@ -387,13 +381,11 @@ impl Translation {
         }
     }
 
-    /// Marks the variable `list` as unusable after the confd template has sorted or reversed it.
-    /// confd reorders the list in place, but the Jinja translation reorders a copy, so a later read
-    /// of the variable would give a different result.
+    /// Forbids further use of the variable `list` after the template has sorted or reversed it.
+    /// confd reorders the list in place, but the translation reorders a copy, so later reads would
+    /// differ.
     ///
-    /// Returns false if marking is not enough, and the caller must refuse the translation. For
-    /// example, a variable from outside the current loop could be read at the start of the next
-    /// iteration.
+    /// Returns false if later reads cannot be ruled out. The caller must then refuse to translate.
     fn invalidate_list(&mut self, list: &Expression) -> bool {
         let Expression::Variable(name) = list else {
             return matches!(list, Expression::Call(..));
@@ -404,6 +396,8 @@ impl Translation {
                 *variable = None;
                 return true;
             }
+            // Give up on a variable from outside the loop, because the next iteration could read it
+            // in code that is already translated.
             if scope.block == Block::For {
                 break;
             }

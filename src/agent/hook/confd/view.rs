@@ -1,8 +1,9 @@
 //! Implements the `confd` object, through which a converted template calls confd's functions.
 //!
-//! In confd, each template has a configuration file (its *resource*) with the settings `keys` and
-//! `prefix`. The template sees only the keys below `keys` that have a value, with `prefix` stripped
-//! from their names. This object behaves in the same way.
+//! As in confd, two settings determine what a template sees:
+//!
+//! - `keys` lists the visible subtrees. Within them, only keys that have a value are visible.
+//! - `prefix` is stripped from each key's name.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -187,12 +188,11 @@ impl View {
 
     /// Returns the subdirectories of `key` that are ancestors of a watched key. For example, if
     /// `/a/b/c` is watched and `key` is `/a`, returns `b`.
-    ///
-    /// The names come from the watched keys' paths, because the tree has no nodes above the watched
-    /// keys.
     fn list_unwatched(&self, key: &str, scanned: &mut usize) -> Vec<String> {
         let directory = format!("{}/", clean(&format!("{}{key}", self.prefix)));
 
+        // Take the names from the paths of the watched keys, because `self.tree` does not contain
+        // their ancestors.
         let mut names = Vec::new();
         for watched in &self.keys {
             if let Some(below) = watched.strip_prefix(&directory)

@@ -4,9 +4,8 @@ use crate::agent::hook::reconcile::template::text::find_control;
 
 /// An output buffer for the text and Jinja tags of a converted Go template.
 ///
-/// Go's trim markers (`{{-` and `-}}`) normally become Jinja's `-` markers, so that the source
-/// keeps its readable layout. Where a Jinja marker would trim too much, the buffer omits the marker
-/// and removes the unwanted white space itself.
+/// Where possible, Go's trim markers (`{{-` and `-}}`) become Jinja's `-` markers, so that the
+/// source keeps its readable layout.
 #[derive(Default)]
 pub(super) struct Writer {
     pub(super) out: String,
@@ -19,6 +18,8 @@ impl Writer {
     pub(super) fn text(&mut self, text: &str) {
         self.escape_brace();
         let gap = std::mem::take(&mut self.gap);
+        // Keep `gap` in the source, and let a `-` in the previous tag trim it. If `text` starts
+        // with white space, the `-` would trim that too, so drop `gap` instead.
         if self.follows_tag && !gap.is_empty() && !text.starts_with(char::is_whitespace) {
             self.out.insert(self.out.len() - 2, '-');
             self.out.push_str(&gap);
@@ -44,6 +45,7 @@ impl Writer {
     fn tag(&mut self, open: &str, inside: &str, close: &str) {
         let gap = std::mem::take(&mut self.gap);
         if gap.is_empty() || self.out.ends_with(char::is_whitespace) {
+            // Write no `-`: there is nothing to trim, or it would also trim wanted white space.
             self.escape_brace();
             self.out.push_str(open);
         } else {

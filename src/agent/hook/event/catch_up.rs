@@ -31,17 +31,12 @@ const ATTEMPTS_MAX: usize = 6;
 /// The keys and events that an event hook reads to find the changes that its watch has missed.
 pub(super) struct CatchUp {
     pub(super) listing: Listing,
-    /// The missed v2 events that the member could still replay, up to the index of `listing`.
-    ///
-    /// The hook finds the other missed changes by comparing `listing` with its known keys. That
-    /// comparison skips the keys in these events, so that no change is reported twice.
+    /// The missed v2 events that are still in the member's history, up to the index of `listing`.
     pub(super) events: Vec<Item>,
-    /// Whether `listing.exempt`, the set of keys to skip, is known to include every key for which
-    /// the hook has handled a change newer than `listing`. Used only in v3, where `listing` may be
-    /// from a past revision.
+    /// Whether `listing` is certain to skip every key for which the hook has already handled a
+    /// newer change. Used only in v3, where the listing can be from a past revision.
     ///
-    /// If false, the hook's command may run with an outdated value from `listing`. The hook then
-    /// repeats the newer changes, so that the command sees the newest values last.
+    /// If false, the hook must repeat those changes, so that its command sees the new values last.
     pub(super) exempts_ahead: bool,
 }
 
@@ -56,12 +51,11 @@ pub(super) async fn list(
     exempt_unreadable(client, subject, ledger, listing).await
 }
 
-/// Lists the keys, so that a hook whose watch has fallen behind the member's event history can work
-/// out which changes it missed. In v2, also returns those missed events that are still in the
-/// history.
+/// Reads what a hook needs to catch up, after the member has discarded events that the hook's watch
+/// had not yet received.
 ///
-/// `oldest` is the oldest index or revision in the history, if known. Returns `None` if a v3
-/// compaction has since removed `oldest` too.
+/// `oldest` is the oldest index or revision that the member still has, if known. Returns `None` if
+/// a v3 compaction has since discarded that revision too.
 pub(super) async fn read(
     client: &Arc<Client>,
     subject: &Subject,
@@ -89,14 +83,10 @@ pub(super) async fn read(
                             listing.exempt.extend(keys?);
                             exempts_ahead = true;
                         }
-                        // `read_keys_ahead` has timed out, which happens if an event that it waits
-                        // for is no longer readable. Fall back to `ledger`, and skip each key for
-                        // which it records a change newer than the listing. The hook's command
-                        // would otherwise run with that key's older value.
-                        //
-                        // `ledger` lacks deleted keys, so leave `exempts_ahead` false. The hook
-                        // then repeats the newer changes after it has handled the listing.
+                        // The replay times out if an event that it waits for is no longer readable.
                         Err(_) => {
+                            // Ask `ledger` instead which keys are newer than the listing. That
+                            // misses deleted keys, so `exempts_ahead` stays false.
                             let known = ledger.known().iter();
                             let later = known.filter(|(_, version)| version.index > revision);
                             listing.exempt.extend(later.map(|(key, _)| key.clone()));
@@ -114,6 +104,7 @@ pub(super) async fn read(
                 && let Some((since, found)) =
                     read_rest(client, subject, oldest, listing.index).await?
             {
+                // Skip these events' keys in the listing, so that no change is reported twice.
                 listing.exempt_changed(ledger.known(), since, &found);
                 events = found;
             }
@@ -128,18 +119,15 @@ pub(super) async fn read(
     }))
 }
 
-/// Returns the v3 keys that are outdated in the caller's listing, which was read at revision
-/// `reached`. For these keys, the hook has already handled a newer change. The caller must skip
-/// them, or the hook's command would run with old values.
-///
-/// Finds the keys by replaying the event history, because `ledger` does not record the names of
-/// deleted keys.
+/// Returns the v3 keys for which the hook has already handled a change after revision `reached`. A
+/// listing at that revision must skip them, or the hook's command would run with old values.
 async fn read_keys_ahead(
     client: &Arc<Client>,
     subject: &Subject,
     ledger: &Ledger,
     mut reached: u64,
 ) -> Result<Vec<String>, ReadError> {
+    // Replay the event history, because `ledger` does not record the names of deleted keys.
     let mut watch = watch::Watch::since(client, subject, reached.saturating_add(1));
     let mut keys = Vec::new();
     while ledger.last_ahead().is_some_and(|last| last > reached) {
@@ -160,9 +148,6 @@ async fn read_keys_ahead(
 
 /// Lists the hook's keys, so that [`Listing::missed`] can detect missed changes. A watch misses a
 /// change if the hook lacks read permission for the key at that time.
-///
-/// Adds recently deleted keys to the listing's `exempt` field. Their deletions do not count as
-/// missed, because the watch may still deliver them.
 pub(super) async fn audit(
     client: &Arc<Client>,
     subject: &Subject,
@@ -176,12 +161,8 @@ pub(super) async fn audit(
         return Ok(listing);
     }
 
-    // `pending` holds the keys that were deleted since the hook last saw them. If a key was deleted
-    // after index `handled`, the watch may still deliver that event. Find such keys in the member's
-    // history, and add them to `listing.exempt`, so that they are not reported as missed.
-    //
-    // If the history is unreadable, add all of `pending`. This loses no deletion: the watch then
-    // fails too, and the hook rereads all keys.
+    // The keys in `pending` have been deleted. Do not count a deletion after index `handled` as
+    // missed, because the watch can still deliver it.
     if subject.api == Api::V3 {
         if let Ok(range) = v3::read(client, subject, handled).await
             && range.coverage == listing.coverage
@@ -199,6 +180,8 @@ pub(super) async fn audit(
         pending.clear();
     }
 
+    // If the history was unreadable, this exempts every deleted key. No deletion is lost, because
+    // the watch then fails too, and the hook rereads all keys.
     listing.exempt.extend(pending);
     Ok(listing)
 }

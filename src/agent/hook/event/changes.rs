@@ -43,10 +43,6 @@ impl Batch {
 }
 
 /// Converts v3 events to a batch. `events` must hold whole revisions.
-///
-/// Each event gets a number within its revision (`place`), so that the state file can record which
-/// events were handled. Number 0 is reserved for `subject.key` itself. Gaining or losing read
-/// access to that key therefore does not renumber the events of its descendants.
 fn from_events(events: &[proto::Event], subject: &Subject) -> Batch {
     let mut items = Vec::new();
     let mut omitted = Vec::new();
@@ -66,6 +62,9 @@ fn from_events(events: &[proto::Event], subject: &Subject) -> Batch {
             continue;
         }
 
+        // Number the events within each revision, so that the state file can record which were
+        // handled. Reserve 0 for the watched key itself, so that the other numbers do not depend on
+        // whether that key is readable.
         let is_below = kv.key != subject.key;
         below += u64::from(is_below);
         match to_text(&kv.key, &mut warnings) {

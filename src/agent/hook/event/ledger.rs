@@ -29,8 +29,8 @@ pub(crate) type KnownKeys = BTreeMap<String, Version>;
 /// A version of a key, identified by its modification index and value digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Version {
-    /// The index of the key's last write. If the cluster is replaced, `Ledger::move_to` resets the
-    /// index to 0 for each key that differs in the new cluster, so that the key counts as changed.
+    /// The index of the key's last write. Reset to 0 to make the key count as changed after the
+    /// cluster was replaced.
     pub(crate) index: u64,
     /// The digest of the key's value. `None` for a directory, and in state files of earlier releases.
     pub(crate) digest: Option<u64>,
@@ -75,8 +75,8 @@ pub(crate) struct Ledger {
     handled: u64,
     /// The indices above `handled` whose changes were handled out of order.
     above: BTreeSet<u64>,
-    /// The events already handled in v3 revisions that still have unhandled events. Each item is
-    /// (revision, position of the event within the revision).
+    /// The progress within partly handled v3 revisions, since one revision can have several events.
+    /// Each item identifies a handled event as (revision, number within that revision).
     places: BTreeSet<(u64, u64)>,
     /// The number of pending changes at each index. There can be several, for example because all
     /// changes found by one reread of the keys get the same index.
@@ -176,11 +176,10 @@ impl Ledger {
         self.known.extend(kept);
     }
 
-    /// Returns whether some recorded keys may come from a cluster that has since been replaced. If
-    /// so, the caller must list the keys to learn which of them still exist.
-    ///
-    /// Tests for index 0, because `move_to` resets the indices to 0 when the cluster is replaced.
+    /// Returns whether some recorded keys could come from a cluster that has since been replaced.
+    /// If so, the caller must list the keys to learn which of them still exist.
     pub(crate) fn has_keys_of_another(&self) -> bool {
+        // `move_to` resets these indices to 0 when the cluster is replaced.
         self.handled == 0 || self.known.values().any(|version| version.index == 0)
     }
 
@@ -310,12 +309,11 @@ impl Ledger {
         is_changed
     }
 
-    /// Returns an update that records the parent directory of a removed v2 key as known. Returns
-    /// `None` if that directory is already known or is not watched.
+    /// Returns an update that adds the parent directory of a removed v2 key to the known keys.
+    /// Returns `None` if that directory is already known or is not watched.
     ///
-    /// v2 creates parent directories without an event, so the hook may never have seen this
-    /// directory. Without the update, a later listing would report the now empty directory as newly
-    /// created.
+    /// For example, writing `/a/b` creates `/a` without an event. Once `/a/b` is removed, a listing
+    /// would report the empty `/a` as new, unless `/a` is known.
     pub(crate) fn unknown_parent(&self, change: &Change, subject: &Subject) -> Option<KeyUpdate> {
         let watched = &subject.key;
         let KeyUpdate::Removed(key) = KeyUpdate::from_change(change, subject.api) else {
@@ -324,9 +322,8 @@ impl Ledger {
 
         let (parent, _) = key.rsplit_once('/')?;
         let is_watched = !parent.is_empty() && parent.len() >= watched.trim_end_matches('/').len();
-        // Record the parent as existing only if the removal comes from a watch event, in which case
-        // `prev_node` is set. If the removal was instead detected by listing the keys, the parent
-        // directory may be gone too.
+        // Require `prev_node`, which shows that the removal came from a watch event. If the removal
+        // was only inferred from a listing, the parent could be gone too.
         let is_unknown =
             is_watched && change.event.prev_node.is_some() && !self.known.contains_key(parent);
         is_unknown
@@ -361,9 +358,7 @@ impl Ledger {
         }
     }
 
-    /// Advances `handled`, the index up to which every change is handled, to just before the first
-    /// pending change. Then drops the entries that `handled` now covers from `above` and `places`,
-    /// which list the changes handled out of order.
+    /// Advances `self.handled` as far as possible without passing a pending change.
     fn advance(&mut self) {
         let first_open = self.open.keys().next();
         self.handled = match first_open {
@@ -371,6 +366,7 @@ impl Ledger {
             None => self.handled.max(self.taken),
         };
 
+        // Drop the records of out-of-order changes that `self.handled` now covers.
         let next = self.handled.saturating_add(1);
         self.above = self.above.split_off(&next);
         self.places = self.places.split_off(&(next, 0));

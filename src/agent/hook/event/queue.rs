@@ -72,8 +72,9 @@ pub(crate) struct Job {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Completion {
-    /// The command succeeded. Holds the changes that the run covered: several, if debouncing merged
-    /// them. The caller must call [`Queue::settle`] to let the key's next change run.
+    /// The command succeeded for these changes. There are several if debouncing merged them.
+    ///
+    /// The caller must call [`Queue::settle`] to let the key's next change run.
     Handled(Vec<Item>),
     /// The command failed, and has no retries left. Holds the changes that the run covered. The
     /// caller decides whether they count as handled.

@@ -64,9 +64,8 @@ impl Listed {
     /// Returns whether the node still matches `known`, the version that the hook last handled.
     fn is_handled(&self, known: Version) -> bool {
         if self.node.dir {
-            // Use `<=`, because `known.index` can exceed the directory's own index. For a directory
-            // that the hook first saw when a child was removed, `known.index` is the index of that
-            // removal.
+            // Use `<=`, because the recorded index can be later than the directory's own. That
+            // happens if the hook first learned of the directory from a child's removal.
             return self.node.modified_index <= known.index;
         }
         known == self.version() || known == self.node.modified_index.into()
@@ -158,9 +157,8 @@ impl Listing {
         known.keys().filter(is_missing)
     }
 
-    /// Adds the keys that `events` affect to `self.exempt`, so that they are skipped when this
-    /// listing is compared with `known`. The hook handles `events` separately, and would otherwise
-    /// see those changes twice.
+    /// Excludes the keys that `events` affect from the search for missed changes, so that the hook
+    /// does not handle those changes twice.
     ///
     /// `events` must hold every v2 event from index `since` on.
     pub(super) fn exempt_changed(&mut self, known: &KnownKeys, since: u64, events: &[Item]) {
@@ -179,9 +177,8 @@ impl Listing {
                 .any(|(end, _)| removed.contains(&key[..end]))
         };
 
-        // Also add the directories created at or after index `since` to `self.exempt`, so that they
-        // are not reported as missed changes. They may be absent from `events`, because v2 creates
-        // a new key's parent directories without an event.
+        // Exclude new directories too. They can be absent from `events`, because v2 creates a key's
+        // parent directories without an event.
         let nodes = self.nodes.values().map(|listed| &listed.node);
         let created = nodes.filter(|node| node.dir && node.modified_index >= since);
         self.exempt.extend(created.map(|node| node.key.clone()));
@@ -201,17 +198,15 @@ impl Listing {
 
     /// Returns the keys that are unchanged after the cluster's store was replaced, so that the hook
     /// need not handle them again. `known` holds the keys' versions in the old store.
-    ///
-    /// A key is unchanged if both its index and its value digest match. The index alone could match
-    /// by coincidence. If the store was restored from a backup, the same value at a lower index
-    /// also counts, because the backup may hold an earlier write of that value.
     pub(crate) fn kept(&self, known: &KnownKeys) -> KnownKeys {
         let is_restored = self.index >= RESTORED_INDEX_MIN;
         let kept = self.nodes.iter().filter_map(|(key, listed)| {
             let before = *known.get(key)?;
             let now = listed.version();
+            // A restored backup can hold an earlier write of the same value.
             let is_earlier = now.digest == before.digest && now.index < before.index;
             let matches_backup = is_restored && (is_earlier || before == now.index.into());
+            // `now == before` compares the value digests too, because indices can match by chance.
             let is_kept = listed.has_children || now == before || matches_backup;
             is_kept.then(|| (key.clone(), now))
         });
@@ -219,12 +214,10 @@ impl Listing {
     }
 
     /// Returns the changes up to index `handled` that the watch missed because the hook lacked read
-    /// permission. Finds them by comparing this listing with `known`, the key versions that the
-    /// hook has handled.
+    /// permission. `known` holds the key versions that the hook has seen.
     ///
-    /// The caller must first add the keys that were deleted after `handled` to `self.exempt`, the
-    /// set of keys to skip. A listing does not show when a key was deleted, so those deletions
-    /// would otherwise count as missed.
+    /// First add the keys deleted after `handled` to `self.exempt`. A listing does not show when a
+    /// key was deleted, so they would count as missed.
     pub(crate) fn missed(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
         let mut items = self.changes(known, Selection::Changed);
         items.retain(|item| {
@@ -250,9 +243,8 @@ impl Listing {
         let mut items = self.changes(&KnownKeys::new(), Selection::All);
         items.retain(|item| {
             let node = &item.change.event.node;
-            // Count a key with a TTL as unchanged if its value is the same, even if its index is
-            // higher. A TTL refresh raises the index without a watch event, so if the key were left
-            // out here, the hook's command would not run for it.
+            // Count a key whose TTL was only refreshed as unchanged. A refresh raises the index,
+            // but the watch does not report it.
             let is_known = |known: &Version| {
                 known.index == node.modified_index
                     || node.ttl.is_some() && known.digest == self.digest(node)

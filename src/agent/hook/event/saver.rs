@@ -1,8 +1,8 @@
 //! Writes an event hook's state file in the background, so that the hook never blocks on the disk.
+//! Updates that arrive during a write are batched into the next write.
 //!
-//! Updates that arrive during a write are batched into the next write. A key change leaves the
-//! hook's queue only once the file records it as handled. After a crash, the command is therefore
-//! repeated only for changes that were still queued.
+//! The file records which key changes the hook has handled. A change stays in the hook's queue
+//! until that record is on disk, so a crash repeats only queued changes.
 
 use std::io;
 use std::time::Duration;
@@ -66,9 +66,10 @@ impl Saver {
         self.is_off() || !has_pending_write
     }
 
-    /// Buffers `lines` for the next write to the state file. If they record a handled change, `key`
-    /// is the changed key. [`Saver::saved`] returns that key once the lines are on disk, so that
-    /// the key's next change can run.
+    /// Buffers `lines` for the next write to the state file.
+    ///
+    /// Pass `key` if the lines record that a change of that key was handled. [`Saver::saved`]
+    /// returns the key once the lines are on disk, so that the key's next change can run.
     pub(crate) fn add(&mut self, lines: &str, key: Option<String>) {
         if !self.is_off() {
             self.lines.push_str(lines);

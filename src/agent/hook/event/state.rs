@@ -1,21 +1,13 @@
 //! The state file of an event hook, which records the handled changes across restarts.
 //!
-//! The file has one JSON object per line. It begins with a snapshot:
+//! The file has one JSON object per line. It begins with a snapshot, which is written atomically:
 //!
 //! 1. A header that names the watched key.
-//! 2. The cluster ID, and the indices of the handled changes.
-//! 3. One line per existing key.
+//! 2. The cluster ID, and the indices (in v3, the revisions) of the handled changes.
+//! 3. The existing keys.
 //!
-//! The snapshot is written to a new file, synced, and renamed over the old file. Each handled
-//! change then appends a line, which is synced before the change leaves the queue. An incomplete
-//! last line was never synced and is ignored.
-//!
-//! The digest of a key's value is on the line after the key, as `{"key":"xxh3:DIGEST"}`. It reuses
-//! the `key` field so that older releases can still read the file. They reject unknown fields, but
-//! skip a `key` that has no index.
-//!
-//! A v3 hook writes format 2, which stores revisions instead of indices. `Line` documents the other
-//! differences.
+//! Each handled change then appends a line, which is synced before the change leaves the queue. An
+//! incomplete last line was never synced and is ignored.
 
 use std::ffi::OsString;
 use std::fs::{File, TryLockError};
@@ -62,8 +54,8 @@ struct Line {
     /// The indices above `handled` whose changes were handled out of order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     above: Vec<u64>,
-    /// The events already handled in v3 revisions that still have unhandled events. Each item is
-    /// (revision, position of the event within the revision).
+    /// The progress within partly handled v3 revisions, since one revision can have several events.
+    /// Each item identifies a handled event as (revision, position within that revision).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     places: Vec<(u64, u64)>,
     /// A watched key that the hook knows to exist. `at` is the index of its last change.
@@ -311,6 +303,8 @@ pub(crate) fn format_handled(ledger: &Ledger) -> String {
 
 fn push_digest(text: &mut String, version: Version) {
     if let Some(digest) = version.digest {
+        // Store the digest in the `key` field, so that older releases can still read the file. They
+        // reject unknown fields, but skip a `key` that has no index.
         let line = Line {
             key: Some(format!("{DIGEST}{digest:016x}")),
             ..Line::default()

@@ -77,21 +77,22 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
     let mut attributes = Attributes::from_metadata(&found, Chown::Required);
     attributes.mode &= INHERITED;
 
+    // Copy the target's permissions if the new file gets the same owner, and does not lose the
+    // protection of a private directory.
     let can_keep_owner = geteuid().is_root()
         || found.uid() == geteuid().as_raw() && found.gid() == getegid().as_raw();
     if can_keep_owner && barriers.is_empty() {
         return Ok((attributes, Some(acl)));
     }
 
-    // The new file replaces a symlink. It either cannot get the same owner as the link's target, or
-    // lies outside the private directories (`barriers`) that protect the target. The target's
-    // permissions could then admit more users than before, so omit the ACL and narrow the mode.
-    //
-    // If the target has an ACL, give access only to the owner. The group bits of such a file hold
-    // the ACL mask, which may allow more than the group itself was granted.
+    // Copying the permissions of the link's target could now admit more users than before, so drop
+    // the ACL and narrow the mode.
     if has_acl {
+        // Give access only to the owner. With an ACL, the group bits hold the ACL mask, which can
+        // allow more than the group itself was granted.
         attributes.mode &= !(GROUP | OTHERS);
     }
+    // Deny access to those who could not enter the target's private directories.
     for barrier in &barriers {
         let admits_group = barrier.gid() == found.gid() && barrier.mode() & GROUP & SEARCH != 0;
         attributes.mode &= if admits_group {
@@ -104,9 +105,8 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
         }
     }
     if !can_keep_owner {
-        // The file that replaces the symlink may belong to a different group than the link's
-        // target. So that nobody gains access, set the mode bits for "group" and for "other" to the
-        // intersection of the two.
+        // The new file might get a different group than the link's target. So that nobody gains
+        // access, keep only the bits that "group" and "other" share: 0640 becomes 0600.
         let shared = attributes.mode & (attributes.mode >> 3) & OTHERS;
         attributes =
             Attributes::from_mode(attributes.mode & !(GROUP | OTHERS) | (shared << 3) | shared);
@@ -123,12 +123,11 @@ fn resolve(target: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Lists the ancestors of a symlink's `target` that other users may not enter (no `o+x`). The hook
-/// replaces the symlink with a regular file, which lies outside these directories. The caller
-/// restricts that file's mode to make up for the lost protection.
+/// Lists the private directories (no `o+x`) that protect `target`, but would not protect a file in
+/// `directory`.
 ///
-/// Skips `directory`, which contains the symlink, and its ancestors, because they protect the new
-/// file too.
+/// For example, a private `/root` is listed for the target `/root/app.conf` and the directory
+/// `/etc`.
 fn list_private_ancestors(target: &Path, directory: &Path) -> io::Result<Vec<Metadata>> {
     let mut barriers = Vec::new();
     for ancestor in target

@@ -38,16 +38,14 @@ pub(crate) struct StatePlan {
     pub(crate) subject: Subject,
     /// The watched key that identifies the hook's rollout. It is normally `subject`.
     ///
-    /// If the hook's definition was edited, and the previous definition sets `rollout`, this is
-    /// `previous.subject` instead. Hosts thus take turns in their existing rollout, even if the
-    /// edit changes the watched key.
+    /// If `previous` sets `rollout`, this is `previous.subject`, so that hosts apply an edit in
+    /// their existing rollout.
     pub(super) rollout_subject: Subject,
     /// The plan for the last definition of this hook that succeeded, kept for a rollback. Set only
     /// if the hook is defined in a key, and its definition has changed since that success.
     pub(super) previous: Option<Arc<StatePlan>>,
-    /// Whether this hook was started because the key that defines it changed. A hook's first run
-    /// normally needs no rollout turn. In this case it needs one, because all hosts start the hook
-    /// at once.
+    /// Whether this hook was started by a change of the key that defines it. All hosts then start
+    /// the hook at once, so with `rollout`, even its first run must wait for a turn.
     pub(in crate::agent::hook) is_from_change: bool,
     /// The watched keys other than `subject`, sorted.
     pub(super) more_keys: Vec<String>,
@@ -71,8 +69,8 @@ pub(crate) struct StatePlan {
     /// The environment variables that templates can read with `env()`.
     pub(super) variables: Variables,
     pub(super) host: HostVariable,
-    /// A cache that records whether sorting mappings by key changes a template's output. If so, the
-    /// hook prints a warning. The answer is cached because finding it takes a second rendering.
+    /// A cache for the warning that a template's output depends on the order of a mapping's keys.
+    /// Detecting that takes a second rendering.
     pub(super) order_verdicts: Arc<Mutex<OrderVerdicts>>,
 }
 
@@ -156,9 +154,8 @@ impl StatePlan {
         self.verify.is_some() || self.rolls_back || self.at_once.is_some()
     }
 
-    /// Returns whether this hook is a *follower*: a hook that announcers wait for, such as a load
-    /// balancer's. After writing or removing its key, an announcer waits until the followers that
-    /// watch the key have applied that change.
+    /// Returns whether announcers wait for this hook to apply changes of their keys. A load
+    /// balancer's hook is the typical example.
     pub(crate) fn is_follower(&self) -> bool {
         self.at_once.is_none() && self.hook.turn.may_follow
     }
@@ -171,9 +168,8 @@ impl StatePlan {
         }
     }
 
-    /// Returns the names in the hook's `services` setting that should already exist on this host,
-    /// so that the caller can warn about misspelt ones. Omits a service whose unit file this hook
-    /// writes, because the hook may not have created that service yet.
+    /// Returns the names in the hook's `services` setting that should already exist on this host.
+    /// Omits a service whose unit file this hook writes, because it may not exist yet.
     pub(crate) fn list_expected_services(&self) -> Vec<String> {
         let writes_unit = |name: &str| {
             let unit = format!("{}.service", name.trim_end_matches(".service"));
@@ -238,9 +234,8 @@ impl StatePlan {
         self.state.with_extension(RETRY)
     }
 
-    /// Returns a digest that shows whether two attempts apply the same change, for example when an
-    /// interrupted attempt is resumed. It covers the rendered files (`rendered` is their digest)
-    /// and the settings that affect success, such as the command and `verify`.
+    /// Returns a digest that identifies the change being attempted. It combines `rendered`, the
+    /// digest of the rendered files, with the settings that affect success, such as the command.
     pub(super) fn digest_try(&self, rendered: &str) -> String {
         let mut parts = vec![rendered.as_bytes().to_vec()];
         for spec in [&*self.spec].into_iter().chain(&self.verify) {
@@ -317,11 +312,10 @@ impl StatePlan {
     pub(super) fn signature(&self) -> Signature {
         let templates = self.files.iter().filter_map(|file| match &file.text {
             // Resolve a symlinked template, so that an edit of the link's target is detected.
-            // Output paths are not resolved, because the hook does not follow symlinks when it
-            // writes its files.
             TemplateText::File(path) => Some(path.canonicalize().unwrap_or_default()),
             TemplateText::Inline(_) | TemplateText::Key(_) => None,
         });
+        // Do not resolve output paths, because the hook does not follow symlinks when it writes.
         let written = self.files.iter().map(|file| file.dest.clone());
 
         let retry = self.rolls_back.then(|| self.retry_path());
@@ -376,8 +370,7 @@ impl FilePlan {
         })
     }
 
-    /// Returns one path inside each directory that must exist before this file can be written:
-    /// `dest`, and a placeholder inside `check_dir` if that is set.
+    /// Returns the paths whose parent directories must exist before this file can be written.
     pub(super) fn list_places(&self) -> impl Iterator<Item = PathBuf> {
         let checked = self
             .check_dir

@@ -65,9 +65,9 @@ struct Run {
     guard: JoinSet<u8>,
     /// The channel that passes the latest rendered files to the `guard` task, which applies them.
     targets: watch::Sender<Option<Prepared>>,
-    /// The channel through which the `guard` task triggers a reread of the hook file and the keys.
-    /// Commands such as `etcdctl rollout wait` request a reread through the cluster. The value is
-    /// the ID of the latest request.
+    /// The ID of the latest request to reread the hook file and the keys, such as from `etcdctl
+    /// rollout wait`. The `guard` task receives these requests from the cluster, and publishes them
+    /// here.
     probe: watch::Sender<u64>,
 }
 
@@ -212,11 +212,9 @@ impl Run {
         let mut probe = self.probe.subscribe();
 
         loop {
-            // Normally, postpone rendering while the hook is applying a change (`own_writes` is
-            // `None`). The new files could be outdated by the time that its command finishes.
-            //
-            // Render at once for a hook with `verify`, rollback or `rollout` (`is_guarded`),
-            // because it can abandon its change in favor of newer files.
+            // Postpone rendering while the hook applies a change (`own_writes` is `None`), because
+            // the result could be outdated before it is used. A guarded hook, such as one with
+            // `verify`, need not wait: it can abandon its change for newer files.
             let is_wanted = self.plan.is_guarded() || own_writes.borrow().is_some();
             let is_idle = !is_stopping && self.work.is_empty() && is_wanted;
             if is_idle && self.schedule.begin(Instant::now()) {
@@ -356,11 +354,8 @@ impl Run {
                 self.notify
                     .update(name, |status| status.is_outdated = prepared.is_outdated);
 
-                // Discard `prepared` if it was rendered from an outdated hook definition.
-                //
-                // Pass it on anyway if `hold` is set. `hold` tells the task that applies the files
-                // to pause, because the cluster was replaced by one that lacks the hook's keys. The
-                // outdated files are harmless then, because a paused task only restores lost files.
+                // Discard files that were rendered from an outdated hook definition, unless they
+                // come with a request to pause the hook (`hold`). That request must get through.
                 if prepared.is_outdated && prepared.hold.is_none() {
                     self.schedule.succeed();
                     return None;
@@ -374,12 +369,13 @@ impl Run {
                 } else {
                     self.schedule.succeed();
                 }
+                // Outdated files get here only if the hook must pause. They are harmless then,
+                // because a paused hook only restores lost files.
                 self.targets.send_replace(Some(prepared));
                 None
             }
-            // Rendering ended without a result. During shutdown, that is expected: return `None`,
-            // so that the task that applies the files can finish. At any other time, return exit
-            // code 1.
+            // Rendering ended without a result. Exit with code 1, except during shutdown, when this
+            // is expected and the task that applies the files must be left to finish.
             Ok(None) => (*self.stage.borrow() < Stage::Stopping).then_some(1),
             Err(error) => {
                 // Exit with an error, because the task panicked or was aborted, which should never
@@ -462,11 +458,10 @@ impl Run {
         self.seen = state;
     }
 
-    /// Advances the hook's reported progress past changes to keys that the hook lacks permission to
-    /// read. The hook gets no events for those keys, so it would seem to be lagging.
+    /// Reports changes to keys that the hook is not allowed to read as applied. The hook gets no
+    /// events for those keys, so it would otherwise seem to lag.
     ///
-    /// Do not call this while templates are being rendered, because it would report the change
-    /// being rendered as already applied.
+    /// Do not call this during rendering, or the pending change is reported as applied too.
     fn skip_unreadable_changes(&self) {
         if self.seen.unreadable.is_none() || self.schedule.due_at().is_some() {
             return;
@@ -486,16 +481,12 @@ impl Run {
         });
     }
 
-    /// Corrects the index that the hook reports as applied, in two cases:
-    ///
-    /// - The index is too low, because the watch skipped an event whose change the hook had already
-    ///   seen by rereading the keys.
-    /// - The index is too high, because a restore from backup has lowered the store's index.
+    /// Corrects the index that the hook reports as applied, after a skipped watch event or a
+    /// restore from backup.
     fn correct_confirmation(&mut self, state: &FeedState) {
-        // The watch skips an event if a full read of the keys already included its change. But the
-        // announcer that wrote the key may be waiting for this hook to report the event's index
-        // (`overtaken`) as applied. Render again to produce that report, even if no value has
-        // changed.
+        // `overtaken` is the index of the last watch event that was skipped as redundant. An
+        // announcer may be waiting for the hook to report that index as applied. Render again to
+        // produce the report.
         let rendered = self.targets.borrow().as_ref().map(|last| last.index);
         if state.overtaken != self.seen.overtaken && rendered < Some(state.overtaken) {
             self.schedule.mark_changed(Instant::now());

@@ -32,10 +32,7 @@ pub(super) enum UntriedSteps {
 
 impl StatePlan {
     /// Returns the keys to watch: the hook's configured keys, and the key that stores the hook's
-    /// definition, if any.
-    ///
-    /// Omits the definition's key if a configured key already covers it, or if the host has lost
-    /// permission to read it.
+    /// definition, if this host may still read it.
     pub(in crate::agent::hook) fn watched_subjects(&self) -> Vec<Subject> {
         let mut subjects = self.subjects();
 
@@ -63,9 +60,8 @@ impl StatePlan {
             return false;
         };
 
-        // This host has lost read access to the key that defines the hook, so it would not notice
-        // if the definition had failed on other hosts and been reverted. To be safe, treat the
-        // definition as outdated unless it has already succeeded on this host.
+        // Distrust a definition that has not yet succeeded on this host. It could have failed
+        // elsewhere and been reverted, which this host cannot see without read access.
         if self.is_untried(&RenderRecord::peek(&self.state)) {
             return true;
         }
@@ -119,6 +115,7 @@ impl StatePlan {
                 self.at_once
                     .map_or(limit, |configured| configured.min(limit)),
             );
+            // Stay in the existing rollout, even if the edit changes the watched key.
             self.rollout_subject = previous.subject.clone();
         }
 
@@ -128,11 +125,7 @@ impl StatePlan {
     }
 
     /// Returns whether an edited hook must now restart, to switch to its own rollout and rollback
-    /// settings.
-    ///
-    /// Until the edit has succeeded on this host, the hook inherits those settings from its
-    /// previous definition. Even an edit that removes them is thus applied in turns, and can be
-    /// rolled back.
+    /// settings. It uses those of its previous definition until the edit has succeeded here.
     pub(super) fn has_finished_transition(&self, record: &RenderRecord) -> bool {
         let has_inherited = self.at_once != self.hook.at_once
             || self.rolls_back != self.hook.rolls_back
@@ -181,9 +174,8 @@ impl StatePlan {
         match record.hook.as_ref().map(|passed| passed.parse()) {
             Some(Ok(passed)) => compare(&passed, &self.hook),
             Some(Err(_)) => UntriedSteps::Command,
-            // No definition of this hook has succeeded on this host yet, so force its checks to
-            // run. Do not force its command, because that would restart a running service whose
-            // files may already be up to date.
+            // No definition of this hook has succeeded here yet, so force only its checks. Forcing
+            // its command could restart a service whose files are already up to date.
             None if has_checks(&self.hook) => UntriedSteps::Checks,
             None => UntriedSteps::None,
         }

@@ -1,9 +1,8 @@
 //! Reads the hook files in a directory, and checks that they are safe to run.
 //!
-//! A hook may run commands as root, so write access to a hook is root access. The directory and
-//! each file must therefore belong to root and be writable by no other user. The same applies to
-//! every ancestor directory, because renaming an ancestor replaces the hooks. A process that is not
-//! root also trusts the files of its own user.
+//! Whoever can edit a hook can run commands as root. The directory, its ancestors and its files
+//! must therefore belong to root or the current user, and be writable by nobody else. An ancestor
+//! with the sticky bit may be writable by others.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -210,6 +209,7 @@ fn check_parents(path: &Path) -> Result<(), HookError> {
     let written = std::path::absolute(path).map_err(unreadable)?;
     let resolved = path.canonicalize().map_err(unreadable)?;
 
+    // Check every ancestor directory, because renaming one would replace the files below it.
     for above in written
         .ancestors()
         .skip(1)

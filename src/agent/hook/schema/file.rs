@@ -75,11 +75,8 @@ pub(crate) struct KeySource {
     pub(crate) text: String,
 }
 
-/// Formats the hook identically across releases. A setting that was added after 0.3.0 is therefore
-/// printed only if the hook uses it.
-///
-/// Rollouts identify a hook's definition by a digest of this output. If an upgrade changed the
-/// output, the hook would appear edited, and a halted rollout would resume.
+/// Formats the hook. The output must stay the same across releases, because rollouts detect an
+/// edited hook by a digest of it. A different output would resume a halted rollout.
 impl fmt::Debug for Hook {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -135,6 +132,8 @@ impl fmt::Debug for Hook {
             .field("wait", wait)
             .field("warnings", warnings);
 
+        // These settings were added after 0.3.0. Omit them when unused, so that existing hooks keep
+        // their digest.
         if *turn != TurnSettings::default() {
             text.field("turn", turn);
         }
@@ -473,9 +472,9 @@ impl Fields<'_> {
     }
 
     /// Parses the settings that apply to all templates. `subjects` holds the hook's watched keys,
-    /// against which `vars` is validated. If the `key` setting is invalid, `subjects` is empty and
-    /// `vars` is skipped.
+    /// and is empty if the `key` setting is invalid.
     fn read_file_settings(&mut self, subjects: &[Subject]) -> FileSettings {
+        // `vars` is validated against the watched keys, so skip it if they are unknown.
         let vars = match self.mapping.get("vars") {
             Some(node) if !subjects.is_empty() => {
                 self.report("vars", settings::vars(node, subjects))

@@ -85,8 +85,10 @@ fn vars_key(node: &Node, subjects: &[Subject]) -> Result<VarsKey, Expected> {
         return expected(PLAIN, node);
     }
 
-    // Require the `vars` key to be at or below one of the hook's watched keys. Skip watched keys
-    // that contain `${host}`, because that placeholder is expanded in `vars` but not in `key`.
+    // Require the `vars` key to be at or below one of the hook's watched keys.
+    //
+    // A watched key such as `/config/${host}` does not count. It is watched literally, whereas the
+    // same text in `vars` expands to a key such as `/config/web1`.
     let watched = subjects
         .iter()
         .filter(|subject| !subject.key.contains(HOST))

@@ -48,10 +48,10 @@ impl StoredHook {
     }
 }
 
-/// Reads this host's cached copies of hook definitions that are stored in cluster keys. The cache
-/// is in the directory `state`.
+/// Reads the hooks that are defined in keys, from this host's cache in the directory `state`.
 ///
-/// Skips a hook if the `hooks-from` file in `directory` no longer lists a prefix of the hook's key.
+/// Returns only hooks that the host still opts in to. The `hooks-from` file in `directory` lists
+/// the allowed key prefixes.
 pub(crate) fn read_key_hooks(
     directory: &Path,
     state: &Path,

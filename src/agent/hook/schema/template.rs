@@ -35,9 +35,8 @@ pub(crate) struct Template {
     pub(crate) syntax: Syntax,
 }
 
-/// Omits `syntax` if it has its default value. The hook's digest is computed from this `Debug`
-/// output, and an upgrade must not change the digest. The output must therefore match that of
-/// release 0.3.0, which had no `syntax` field.
+/// Formats the template. The output must stay the same across releases, because the hook's digest
+/// is computed from it.
 impl fmt::Debug for Template {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {
@@ -61,6 +60,7 @@ impl fmt::Debug for Template {
             .field("check_dir", check_dir)
             .field("creates_dirs", creates_dirs);
 
+        // Omit the default `syntax`, to match release 0.3.0, which had no such field.
         if *syntax != Syntax::default() {
             fields.field("syntax", syntax);
         }

@@ -41,10 +41,10 @@ pub(super) struct KeyHooks {
     prefixes: Option<HookPrefixes>,
     fetcher: Option<Fetcher>,
     snapshot: Option<Snapshot>,
-    /// Whether hook definitions have been fetched again since the initial load. A hook that appears
-    /// from then on comes from a key change, so all hosts load it at the same time. If the hook
-    /// sets `rollout`, even its first run must therefore wait for a turn (see
-    /// `StatePlan::is_from_change`).
+    /// Whether the hook definitions come from a later fetch than the initial load.
+    ///
+    /// A hook that such a fetch adds starts on all hosts at the same time. If that hook sets
+    /// `rollout`, even its first run must wait for a turn.
     pub(super) is_following: bool,
     /// The hook definitions that this host has accepted or rejected.
     selection: Selection,
@@ -227,9 +227,9 @@ impl KeyHooks {
             return;
         };
 
-        // `selection.held` lists the hooks that this host has kept although their definitions
-        // vanished when the cluster was replaced. Drop those hooks once the operator has approved
-        // the new cluster with `etcdctl hook accept`.
+        // If the cluster is replaced, this host keeps the hooks that the new cluster lacks
+        // (`held`). Drop them once the operator has approved the new cluster with
+        // `etcdctl hook accept`.
         let mut before = self.selection.hooks.clone();
         if self
             .find_hold()

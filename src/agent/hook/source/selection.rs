@@ -1,5 +1,5 @@
-//! Decides which of the hooks that are defined in cluster keys a host runs. If a definition is
-//! rejected or lost, the host may keep the version that it loaded earlier. This module does no I/O.
+//! Decides which hooks a host runs, among those defined in the cluster's keys. This module does no
+//! I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,9 +14,9 @@ use crate::fleet::hook_keys::{HookKey, HookPrefixes, RejectedHook, Rejection, to
 pub(super) struct Selection {
     pub(super) hooks: StoredHooks,
     pub(super) rejected: Vec<RejectedHook>,
-    /// The hooks that this host keeps although their definitions are missing from the cluster. This
-    /// happens when the cluster was replaced, and the hooks' `hooks-from` prefix has no definitions
-    /// in the new cluster yet.
+    /// The hooks whose definitions were lost when the cluster was replaced. This host keeps them
+    /// until the new cluster has trusted definitions below the same prefix, or the operator runs
+    /// `etcdctl hook accept`.
     pub(super) held: BTreeSet<String>,
 }
 
@@ -24,9 +24,8 @@ pub(super) struct Selection {
 /// message.
 pub(super) type Objection = (Rejection, String);
 
-/// Chooses which of the hook definitions in `snapshot` to run. Calls `check` on each valid hook, to
-/// ask whether this host can run it. If a definition is rejected, keeps the hook's previous
-/// definition from `before`.
+/// Chooses which of the hook definitions in `snapshot` to run. `check` says whether this host can
+/// run a hook, and `before` is the previous choice.
 pub(super) fn select(
     prefixes: &HookPrefixes,
     snapshot: &Snapshot,
@@ -66,6 +65,8 @@ pub(super) fn select(
             continue;
         }
 
+        // Keep the previous definition if the new one was rejected, or if its key was lost when the
+        // cluster was replaced.
         let is_rejected = by_name.contains_key(name.as_str());
         let is_held = !is_rejected && is_lost(hook, prefixes, snapshot);
         if is_rejected || is_held {
@@ -101,11 +102,10 @@ fn read(prefixes: &HookPrefixes, key: &HookKey, namesakes: &[&HookKey]) -> Resul
 }
 
 /// Returns whether the key that defined `hook` seems to have been lost in a cluster replacement,
-/// rather than deleted on purpose. Both must hold:
-///
-/// - The hook was loaded from a different cluster.
-/// - The current cluster has no hook from a trusted author below the same prefix.
+/// rather than deleted on purpose.
 fn is_lost(hook: &StoredHook, prefixes: &HookPrefixes, snapshot: &Snapshot) -> bool {
+    // Once a prefix has a hook from a trusted author, assume that any missing hooks were left out
+    // on purpose.
     let is_applied = |prefix: &String| {
         let mut keys = snapshot.keys.keys.iter();
         keys.any(|key| key.distrust.is_none() && is_below(&key.key, prefix))

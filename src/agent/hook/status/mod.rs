@@ -125,11 +125,10 @@ pub(crate) struct HookStatus {
     /// Whether this process holds the lock of the hook's state file, and so owns the status file.
     #[serde(skip)]
     pub(crate) has_lock: bool,
-    /// The hook's watched keys, and how far it has applied them. Announcers use this to wait until
-    /// a hook, such as a load balancer's, has applied a change of their key.
+    /// The progress that announcers wait on, for example until a load balancer's hook has removed
+    /// their service. `None` for event hooks, and for hooks with `rollout` or `follower: false`.
     ///
-    /// Set for a state hook, unless the hook has `rollout` or `follower: false`. Read it through
-    /// [`HookStatus::to_follower`], which computes the `is_failing` field.
+    /// Read it through [`HookStatus::to_follower`], which fills in `is_failing`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
     /// The keys that a state hook watches, and its progress in applying them. This field omits

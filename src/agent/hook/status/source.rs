@@ -19,9 +19,8 @@ pub(crate) fn list_source_problems(source: &HookSource) -> Vec<String> {
 }
 
 impl HookStatus {
-    /// Returns whether this is the status of `hooks-from`, the loader of hook definitions from
-    /// keys, and loading has failed. A definition that is merely overridden by a local hook does
-    /// not count as a failure.
+    /// Returns whether this status reports a failure to load hook definitions from keys
+    /// (`hooks-from`). A definition that a local hook overrides is not a failure.
     pub(crate) fn is_failing_source(&self) -> bool {
         self.hooks_from.as_ref().is_some_and(|source| {
             source.fault.is_some()
@@ -37,11 +36,7 @@ impl HookStatus {
         self.is_outdated && self.source_obstacle.is_some()
     }
 
-    /// Describes a problem with hook definitions that are stored in keys:
-    ///
-    /// - For a hook that is paused by an unusable new definition, says why it is unusable.
-    /// - For the `hooks-from` loader, which reports its status like a hook, lists the loading
-    ///   problems.
+    /// Describes any problem with hook definitions that are stored in keys.
     pub(super) fn describe_source(&self) -> Option<String> {
         if self.is_suspended() {
             let obstacle = self.source_obstacle.as_ref()?;
@@ -51,6 +46,8 @@ impl HookStatus {
             ));
         }
 
+        // The `hooks-from` loader has a status like a hook's. If this is that status, list the
+        // problems in loading the definitions.
         let problems = list_source_problems(self.hooks_from.as_ref()?);
         if problems.is_empty() {
             return None;
@@ -75,12 +72,9 @@ impl HookStatus {
         }
     }
 
-    /// Builds the host report's entry for `hooks-from`, the loader that reads hook definitions from
-    /// keys.
-    ///
-    /// While the loader is working, the entry describes `source`, the result of the last load. If
-    /// the loader is stopped, paused or disconnected, returns `plain`, an entry that describes that
-    /// problem, with `source` attached.
+    /// Builds the host report's entry for `hooks-from`, which loads hook definitions from keys.
+    /// `source` is the result of the last load, and `plain` is the entry that an ordinary hook
+    /// would get.
     pub(super) fn to_source_item(&self, mut source: HookSource, plain: Item) -> Item {
         let condition = self.condition();
         if condition == Condition::NotRunning {
@@ -92,6 +86,7 @@ impl HookStatus {
         if is_active {
             return source.into_item();
         }
+        // The loader is stopped, paused or disconnected, which `plain` already describes.
         Item {
             hooks_from: Some(source),
             ..plain

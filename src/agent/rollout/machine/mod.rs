@@ -141,9 +141,8 @@ pub(crate) struct Machine {
     /// The reason why the last change could not begin. It is cleared by the next request for a turn.
     inability: Option<String>,
     facts: HookFacts,
-    /// The number of the last reread request (`QueueStatus::probe`) that this hook has acknowledged
-    /// to the cluster. `etcdctl rollout wait` makes these requests, so that hosts reread their hook
-    /// files and keys.
+    /// The last `QueueStatus::probe` that this hook has acknowledged. `etcdctl rollout wait` raises
+    /// that number to make hosts reread their hook files and keys.
     confirmed: u64,
     queue_status: Option<QueueStatus>,
     seen: u64,
@@ -233,30 +232,28 @@ impl Machine {
             (&old.view.state, &old.view.content, old.is_new)
                 == (&target.view.state, &target.view.content, target.is_new)
         };
-        // If the keys or files to apply (`target`) have changed, clear the retry delay (`asking`),
-        // so that the host can request a turn at once.
-        //
-        // If the host is waiting because of a halt, clear the delay even if `target` looks
-        // unchanged. The keys may have been changed and then changed back, which ends the halt.
+        // During a halt, even an identical `target` is worth a new request. The keys may have
+        // changed and changed back, which ends the halt.
         let is_halted = matches!(self.obstacle, Some((Obstacle::Halted { .. }, _)));
         if self.queue_status.is_some() && (is_halted || !self.target.as_ref().is_some_and(is_same))
         {
+            // Clear the retry delay, so that the host can request a turn for the new target at
+            // once.
             self.asking = Timer::default();
         }
 
         self.target = Some(target);
     }
 
-    /// Stops applying keys, by clearing `target`. Called while the hook is paused because its
-    /// cluster was replaced by one that lacks the hook's keys.
-    ///
-    /// A hook that has `rollout` and no unfinished change gets a placeholder `target` instead. The
-    /// host then reports to the new cluster that it has applied no keys.
+    /// Stops applying keys. Called when the cluster has been replaced by one that lacks the hook's
+    /// keys.
     pub(crate) fn hold(&mut self) {
         self.cancel();
         self.obstacle = None;
         self.passed = None;
 
+        // In a rollout, use an empty target to tell the new cluster that this host has applied no
+        // keys. Skip that report while a change is unfinished.
         let reports = self.options.at_once.is_some() && self.progress.unfinished().is_none();
         self.target = reports.then(|| Target {
             view: View::none(),
@@ -266,20 +263,19 @@ impl Machine {
         });
     }
 
-    /// Handles an operator's request to retry now, by resetting the backoff. If the hook has no
-    /// `rollout` setting, also allows another attempt at a change that was rolled back. In a
-    /// rollout, the cluster decides that.
+    /// Handles an operator's request to retry now, by resetting the backoff.
     pub(crate) fn retry(&mut self) {
         self.applying = Timer::default();
         self.rolling_back = Timer::default();
+        // Allow another attempt at a change that was rolled back. For a hook with `rollout`, the
+        // cluster decides that instead.
         self.is_retry_ordered = true;
     }
 
     /// Schedules a completed rollback to run again. Call this if another program has changed the
     /// restored files.
     ///
-    /// Does nothing if the hook sets `rollout`. The hook may then roll back only during its turn,
-    /// and the turn has already ended.
+    /// Does nothing for a hook with `rollout`: its rollback needs a turn, and the turn has ended.
     pub(crate) fn repair_rollback(&mut self) {
         if let Progress::Undone {
             view,
@@ -293,13 +289,11 @@ impl Machine {
         }
     }
 
-    /// Schedules a rollback if a crash interrupted a change, and the keys are now unreadable. The
-    /// change may have cut the host off from the cluster, so a rollback may restore the connection.
-    /// The change is retried later.
-    ///
-    /// Does nothing if the hook sets `rollout`. Such a hook may roll back only while it holds a
-    /// turn, and an operator may have revoked that turn since the crash.
+    /// Schedules a rollback of a change that a crash interrupted, if the keys are now unreadable.
+    /// The change itself might have cut the host off from the cluster. It is retried later.
     pub(crate) fn undo_interrupted(&mut self) {
+        // Skip a hook with `rollout` (`at_once` is set). Its rollback needs a turn, and an operator
+        // could have revoked the turn since the crash.
         if matches!(&self.progress, Progress::Changing(attempt) if attempt.can_roll_back)
             && self.options.at_once.is_none()
             && self.target.is_none()
@@ -415,12 +409,10 @@ impl Machine {
         self.decide(now, wake)
     }
 
-    /// Returns whether the retry rules for a hook that has never succeeded on this host apply. For
-    /// example, such a hook gives up its turn when it fails, so its retry must ask for a new turn.
-    ///
-    /// These rules need cluster version 5 or later, which is recognized by the presence of
-    /// `queue_status`.
+    /// Returns whether the hook has never succeeded on this host, and the cluster supports retrying
+    /// such a hook. The hook then gives up its turn on failure, and asks for a new one to retry.
     fn may_retry_first_apply(&self) -> bool {
+        // Support began with cluster version 5, which also introduced `queue_status`.
         self.facts.has_never_passed && self.queue_status.is_some()
     }
 
@@ -444,9 +436,8 @@ impl Machine {
             return;
         };
 
-        // When retrying a hook's first run, allow a rollback if the earlier attempt allowed one. On
-        // a first run, `target.can_roll_back` is true only while the service is running, and the
-        // failed attempt may have stopped the service.
+        // A hook's first run can roll back only if the service was running. On a retry, keep that
+        // ability from the failed attempt, which may itself have stopped the service.
         let was_live = self.may_retry_first_apply()
             && self
                 .progress
@@ -564,9 +555,8 @@ impl Machine {
             let reason = reason.clone();
             self.undo(view, Phase::RolledBack, reason);
 
-            // After the rollback, keep the retry backoff if the hook has never succeeded on this
-            // host. That hook's failure does not always halt the rollout, so it could otherwise
-            // retry in a tight loop. Reset the backoff for any other hook.
+            // Keep the retry backoff for a hook that has never succeeded on this host. Its failure
+            // does not always halt the rollout, so it could otherwise retry in a tight loop.
             self.applying = if self.may_retry_first_apply() {
                 Timer {
                     at: Some(now + self.retry_delay()),

@@ -22,13 +22,11 @@ const PAUSE: Duration = Duration::from_secs(1);
 impl Machine {
     /// Sets the hook details that are sent with each request. Call this before [`Machine::observe`].
     pub(crate) fn describe(&mut self, facts: HookFacts, now: Instant) {
+        // Tell the cluster at once if the hook has reread its keys, or its hook file has changed.
         if (facts.confirmed, &facts.file) != (self.facts.confirmed, &self.facts.file) {
             self.repeat(now);
-            // Cancel the delay before the next attempt to apply the keys, so that the attempt's
-            // request delivers the new `facts` to the cluster at once.
-            //
-            // Keep the delay after a failed change. `repeat` has then scheduled another failure
-            // report, which delivers `facts` instead.
+            // Start the next attempt now, because its request carries the new `facts`. A failed
+            // change can keep its retry delay, because its failure report carries them too.
             if self.progress.unfinished().is_none() {
                 self.applying.at = None;
             }
@@ -157,9 +155,8 @@ impl Machine {
         };
 
         let repeat_at = match (&self.reported, &step) {
-            // To tell whether this `Applied` report is new, compare only the digests, and ignore
-            // the store index. Rewriting a key with the same value then sends no extra report,
-            // which saves a Raft log entry.
+            // Ignore the store index when comparing two `Applied` reports. Otherwise, rewriting a
+            // key with the same value would cost an extra report and Raft log entry.
             (Some((RolloutStep::Applied { view: old }, at)), RolloutStep::Applied { view }) => {
                 let is_unchanged = old.state == view.state && old.content == view.content;
                 if is_unchanged { Some(*at) } else { None }
@@ -174,9 +171,8 @@ impl Machine {
 
     pub(super) fn ask(&self, target: &Target, now: Instant) -> RolloutStep {
         let unfinished = self.progress.unfinished();
-        // A hook with an unfinished change normally reports `Unfinished`, to resume its turn. But a
-        // hook that has never succeeded releases its turn when it fails (`is_between_tries`). It
-        // then has no turn to resume, and must ask for a new one.
+        // A hook that has never succeeded gives up its turn when it fails. Its next try must ask
+        // for a new turn, instead of resuming the old one with `Condition::Unfinished`.
         let is_between_tries =
             self.may_retry_first_apply() && matches!(self.progress, Progress::Failed { .. });
         let has_no_way_back = is_between_tries && self.rolling_back.failures > 0;
@@ -226,10 +222,8 @@ impl Machine {
         let is_applied = matches!(step, RolloutStep::Applied { .. });
         let is_about = |view: &View| step.view().is_some_and(|step_view| step_view.is_like(view));
 
-        // `etcdctl rollout wait` asks hosts to reread their keys, and `confirmed` acknowledges that
-        // request. Advance `confirmed` only if the outgoing message `step` refers to the current
-        // version of the keys. A message about an older version would not show that this host is up
-        // to date.
+        // `confirmed` tells `etcdctl rollout wait` that this host has reread its keys. Advance it
+        // only if `step` is about the latest keys, so that a stale report is not taken as current.
         let is_about_target = self
             .target
             .as_ref()
@@ -296,9 +290,9 @@ impl Machine {
         }
 
         match verdict {
-            // The request was based on an outdated revision of the rollout and drain records. This
-            // is normal when the hook has just started, or has just begun to wait for a turn. Retry
-            // twice without delay, and then pause between retries.
+            // The cluster's rollout records have changed since this host last saw them. That is
+            // normal, for example just after the hook starts, so the first two retries are
+            // immediate.
             Verdict::Outdated => {
                 self.sending.failures = self.sending.failures.saturating_add(1);
                 self.sending.at = (self.sending.failures > 2).then(|| now + PAUSE);
@@ -350,9 +344,10 @@ impl Machine {
         });
         let since = same.map_or(now, |(_, since)| since);
 
-        // Decide whether this host will be notified when its wait for a turn ends, or must poll.
-        // For example, it must poll if another machine holds the turn under the same host name,
-        // because that turn can time out without a notification.
+        // Poll for the turn, unless the cluster will notify this host (`is_watched`).
+        //
+        // A `namesake` is another machine with this host's name. Its turn can time out without a
+        // notification.
         let is_watched = !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
             && self.queue_status.as_ref().is_some_and(|queue_status| {
                 queue_status.is_drained

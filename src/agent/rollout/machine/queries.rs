@@ -44,9 +44,8 @@ impl Machine {
             }
         };
 
-        // The latest keys (`target`) may have a newer index than the failed attempt, but the same
-        // values and rendered files. In that case, report the failure at the newer index, because
-        // applying `target` would fail in the same way.
+        // If the latest keys have the same values and files as the failed attempt, they would fail
+        // in the same way. Report the failure at their index.
         let index = match &self.target {
             Some(target) if target.view.is_like(view) => target.view.index,
             Some(_) | None => view.index,

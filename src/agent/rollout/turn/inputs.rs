@@ -97,9 +97,8 @@ pub(crate) enum Announcement {
 pub(crate) struct AwaitedFollower {
     /// The hook's description for messages, such as "the hook nginx on lb1".
     pub(crate) name: String,
-    /// Whether the awaited hook is failing. If so, only failing hooks are left to wait for: an
-    /// announcer names a failing hook only once its `--stop-delay` has elapsed and all healthy
-    /// hooks have applied the change.
+    /// Whether this hook is failing. If true, the announcer's `--stop-delay` has elapsed and all
+    /// healthy hooks have applied the change, because the announcer reports failing hooks last.
     pub(crate) is_failing: bool,
 }
 

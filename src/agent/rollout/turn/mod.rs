@@ -43,19 +43,14 @@ const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 /// daemon. It lets announcers, and the hooks that watch their keys, catch up.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The maximum extra time that a turn gets for waiting on the cluster, the local daemon, or another
-/// hook, such as a load balancer's. Those waits pause the turn's timeout.
+/// The limit on how long a turn's timeout can be paused while a change is being tested or a
+/// rollback waits to start. The timeout pauses, for example, while the cluster is unreachable.
 ///
-/// The limit applies while the change is being tested, such as during the command or `verify`, and
-/// while a rollback waits to start. The change itself may have disconnected the host, so an
-/// unlimited wait would prevent the rollback that reconnects it.
+/// Without a limit, a change that disconnects the host would never be rolled back.
 const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// The time that an announcer normally takes to notice that its service has started.
-///
-/// If a service that was withdrawn for the turn is still unannounced after this time, the
-/// `healthy-for` countdown pauses. An unannounced service gets no traffic, and some faults show
-/// only under traffic.
+/// The time that a withdrawn service gets to be announced again before the `healthy-for` countdown
+/// pauses. An announcer normally needs this long to notice that its service has started.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
 /// The maximum wait for a service to be announced again, if a newer change is already waiting to be
@@ -158,8 +153,9 @@ pub(crate) struct Turn {
     /// The `now` argument of the last call to [`Turn::next`].
     now: Instant,
     confirmed_at: Instant,
-    /// The reason for postponing the turn. Set if the response to `TurnAction::Confirm` tells this
-    /// host to wait, or shows that no other instance can take a withdrawn service's traffic.
+    /// The reason for postponing the turn, found when asking the cluster to confirm the turn.
+    /// Either the cluster says to wait, or no other instance can take a withdrawn service's
+    /// traffic.
     refusal: Option<String>,
     delay: Option<Delay>,
     last_outage: Option<Instant>,
@@ -339,19 +335,18 @@ impl Turn {
     }
 
     fn is_clock_paused(&self) -> bool {
-        // Pause the phase's timeout during an outage of the cluster or the local daemon, or while
-        // waiting for another hook, such as a load balancer's.
-        //
-        // The change itself may have disconnected this host, and the turn must then time out so
-        // that it can roll back. So limit the pause to `EXTENSION_MAX` in the phases that test the
-        // change (`is_extension`). No limit applies while the turn withdraws services, or waits for
-        // the withdrawn services to be announced again.
+        // Find out whether this phase tests the change. Withdrawing services does not, and neither
+        // does waiting for the withdrawn services to return.
         let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
             || self.phase == TurnPhase::Returning && !self.plan.withholds;
+        // Stop pausing the timeout in such a phase after `EXTENSION_MAX`. The change itself might
+        // have disconnected this host, and the turn must then time out in order to roll back.
         if is_extension && self.clock.waited >= EXTENSION_MAX {
             return false;
         }
 
+        // Pause the phase's timeout during an outage of the cluster or the local daemon, or while
+        // waiting for another hook, such as a load balancer's.
         self.has_recent_outage() || self.delay.is_some() && Rule::WaitingIsNotFailing.applies()
     }
 
@@ -438,14 +433,11 @@ impl Turn {
         service.may_be_announced() || service.status.is_settling
     }
 
-    /// Describes why `service` cannot be withdrawn, or returns `None` if there is no fault. The
-    /// possible faults are:
-    ///
-    /// - A hook that watches the service's key, such as a load balancer's, is failing and so cannot
-    ///   confirm the withdrawal.
-    /// - The service's announcer has not removed the key in time.
+    /// Describes why `service` cannot be withdrawn, or returns `None` if there is no fault.
     fn find_withdrawal_fault(&self, service: &TrackedService) -> Option<String> {
         let key = &service.planned.key;
+        // A follower is a hook that watches the service's key, such as a load balancer's. While it
+        // is failing, it cannot confirm the withdrawal.
         if let Some(follower) = &service.status.follower
             && follower.is_failing
             && Rule::FollowersConfirm.applies()
@@ -606,11 +598,9 @@ impl Turn {
 
     /// Returns whether passing `verify` is enough for the turn to succeed, even if a service stays
     /// unannounced.
-    ///
-    /// This holds for a rollback, if the hook has `verify`. Failing the rollback because of an
-    /// unannounced service would only make the hook repeat the rollback, without bringing the
-    /// service back.
     fn is_judged_by_verify(&self) -> bool {
+        // Do not fail a rollback over an unannounced service. The hook would only repeat the
+        // rollback, without bringing the service back.
         self.plan.is_rollback && self.plan.has_verify
     }
 

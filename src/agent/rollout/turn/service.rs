@@ -12,9 +12,10 @@ use crate::fleet::rollout::coordinator::rules::Rule;
 /// `etcd-announce@.service`.
 const RESTART_GRACE: Duration = Duration::from_secs(7);
 
-/// The time after the hook's command within which a service's exit is attributed to a signal from
-/// that command. Applies only if systemd gives no cause for the exit. The stop then counts as
-/// deliberate, so the turn does not wait for the service to return.
+/// The time that a service gets to exit after a hook's command that might have signalled it.
+///
+/// If it exits within this time and systemd gives no cause, the stop counts as deliberate. The turn
+/// then does not wait for the service to return.
 const SIGNAL_DELAY: Duration = Duration::from_millis(500);
 
 /// The time to wait for another host to take over when the only instance of a service has died.
@@ -108,9 +109,9 @@ impl TrackedService {
         let is_stop_requested = self.status.stop == Some(StopRequest::Stop);
 
         match self.status.unit {
-            // Count the exit as a crash, unless the announcer reports that the stop was requested.
-            // Ignore that report if the announcer predates the hook's command (`!has_started`),
-            // because the report is then about an earlier stop.
+            // Count the exit as a crash, unless a stop was requested. Require `has_started`,
+            // because an announcer from before the hook's command would be reporting an earlier
+            // stop.
             UnitProgress::Died => !(is_stop_requested && self.has_started),
             // Ignore a failure during a requested stop, because a process may exit with an error when told to stop.
             UnitProgress::Failed => {
@@ -121,13 +122,13 @@ impl TrackedService {
             // because, after a clean exit, systemd forgets that the unit had started.
             UnitProgress::Stopped if self.status.stop == Some(StopRequest::Restart) => true,
             UnitProgress::Starting | UnitProgress::Running => false,
-            // The unit's state does not show whether the service has crashed, so judge by its
-            // announcer. Assume a crash if the announcer has exited without a stop request, or was
-            // replaced. An announcer can also restart while its service is fine, so use this weak
-            // evidence only after `verify` has passed (`Returning`).
+            // The unit's state does not show whether the service has crashed. Assume a crash if its
+            // announcer has exited without a stop request, or was replaced.
             UnitProgress::Unknown | UnitProgress::Stopped => {
                 let has_ended =
                     self.has_started && !is_running(&self.status) && self.status.stop.is_none();
+                // This evidence is weak, because an announcer can restart while its service is
+                // fine. Use it only after `verify` has passed.
                 phase == TurnPhase::Returning && (has_ended || was_replaced)
             }
         }

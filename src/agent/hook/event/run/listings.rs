@@ -30,8 +30,8 @@ impl Run {
         }
 
         let read = async || catch_up::list(&self.client, &self.plan.subject, &self.ledger).await;
-        // Read the keys. A hook retries until the read succeeds. `exec-watch`, whose plan has no
-        // name, returns the first error instead.
+        // A hook retries until the read succeeds, whereas `etcdctl exec-watch` fails at the first
+        // error. Only hooks have a name.
         let mut listing = match self.plan.name {
             Some(_) => retry(&self.client, &self.plan, &self.notify, self.print, read).await,
             None => read().await?,
@@ -141,10 +141,9 @@ impl Run {
 
     /// Queues events that do not come from the watch: missed changes, or the `get` events that
     /// report the existing keys at startup.
-    ///
-    /// Sets each event's `position` to the index up to which changes are already handled. Handling
-    /// these events therefore leaves the watch's resume point unchanged.
     fn enqueue_past(&mut self, items: Vec<Item>) {
+        // Use an index that is already handled, so that these events do not move the point from
+        // which the watch resumes.
         let position = self.ledger.handled();
         self.backlog = items
             .into_iter()
@@ -152,11 +151,10 @@ impl Run {
             .collect();
     }
 
-    /// Queues the changes that the watch missed because the cluster had already dropped their
-    /// events. `read` holds the keys and events that were fetched to reconstruct those changes.
+    /// Queues the changes that the hook missed when its watch fell behind the cluster's history.
     ///
-    /// `read` is `None` if a compaction made that fetch fail. In that case, restarts the watch to
-    /// learn the oldest revision that is still available.
+    /// `read` is the data that was fetched to find those changes, or `None` if a compaction made
+    /// the fetch fail.
     pub(super) fn handle_gap(&mut self, read: Option<CatchUp>) {
         let Some(CatchUp {
             mut listing,
@@ -164,16 +162,15 @@ impl Run {
             exempts_ahead,
         }) = read
         else {
+            // Restart the watch, to learn the oldest revision that is still available.
             return self.resume();
         };
 
         self.omit_nul(&mut listing);
         self.note_store(&listing);
         if self.plan.subject.api == Api::V3 && !exempts_ahead {
-            // The listing may be from an older revision than some changes that the hook has already
-            // handled. The command would then run with outdated values of those keys. Mark the
-            // newer changes as unhandled, so that they run again after the listing and the command
-            // sees the newest values last.
+            // Repeat any handled changes that are newer than the listing. Otherwise the listing's
+            // outdated values would be the last ones that the command sees.
             self.ledger.forget_ahead();
         }
 

@@ -56,11 +56,10 @@ pub(crate) enum RunError {
 /// The way in which the event loop gets its next changes: from a watch, from a full read, or after a retry delay.
 enum Source {
     Watch(Watch),
-    /// A pending read of all keys, to find changes that the watch cannot deliver. It starts once
-    /// all received changes are handled.
+    /// A read of all keys, to find changes that the watch cannot deliver. It starts once all
+    /// received changes are handled.
     ///
-    /// Holds the oldest index in the member's event history, if known. Events from that index on
-    /// can still be replayed.
+    /// The value is the oldest index from which the member can still replay events, if known.
     Relist(Option<u64>),
     /// A failed watch, to be restarted at this time.
     Retry(Instant),
@@ -166,12 +165,7 @@ pub(crate) async fn run(
 }
 
 /// Returns the record of handled changes from a loaded state file, or `None` to start from the
-/// current keys.
-///
-/// If the state file belongs to a watch of different keys:
-///
-/// - A hook ignores the file, because the mismatch means that the hook was edited.
-/// - `exec-watch` fails, because the user may have mistyped the file's path.
+/// current keys. For `exec-watch`, fails if the file was written for different keys.
 fn restore(plan: &Plan, loaded: Loaded, print: PrintLine) -> Result<Option<Ledger>, RunError> {
     let found = match loaded {
         Loaded::Missing => return Ok(None),
@@ -182,6 +176,7 @@ fn restore(plan: &Plan, loaded: Loaded, print: PrintLine) -> Result<Option<Ledge
     let path = plan.state.clone().unwrap_or_default();
     let subject = plan.subject.clone();
     match &plan.name {
+        // The hook was edited to watch different keys, so ignore its old state.
         Some(name) => {
             let text = format!(
                 "{} is the state of a watch of {found}, not of {subject}; starting from the current state",
@@ -190,6 +185,7 @@ fn restore(plan: &Plan, loaded: Loaded, print: PrintLine) -> Result<Option<Ledge
             print(Some(name), &text);
             Ok(None)
         }
+        // `exec-watch` gets the path from the user, who may have mistyped it.
         None => Err(RunError::State(StateError::OtherSubject(
             path, found, subject,
         ))),

@@ -96,8 +96,10 @@ fn read_from_checkout(path: &Path) -> Result<String, PrepareError> {
         .map_err(|error| PrepareError::Unusable(path.display().to_string(), error))
 }
 
-/// Simulates a v2 listing of `keys`, which is one level deep unless the subject is `recursive`.
-/// Hidden keys (names that begin with `_`) are omitted, but their parent directories are listed.
+/// Simulates the v2 API's listing of `subject.key`, in a store that contains only `keys`.
+///
+/// The listing is one level deep unless `subject.recursive` is set. It omits names that begin with
+/// `_`: for `/app/a/_b`, it shows only the directory `/app/a`.
 fn list_v2(subject: &Subject, keys: &[(&str, &[u8])]) -> Tree {
     let root = clean(&subject.key);
     let is_listed = |key: &str| match key.strip_prefix(root.trim_end_matches('/')) {

@@ -103,11 +103,9 @@ pub(crate) async fn write_once(
             done => return done,
         };
 
-        // The new files cannot be written now. Succeed anyway if the service already has usable
-        // files.
-        //
-        // Check `plan.previous` too, because an edit of the hook may have changed its output paths.
-        // The service uses the old paths until the host gets its turn.
+        // The write is blocked, but the service can start if it already has usable files. Those of
+        // the previous hook definition count too: after an edit of the output paths, the service
+        // uses the old paths until this host gets its turn.
         if has_usable_files(&plan) || plan.previous.as_deref().is_some_and(has_usable_files) {
             print(
                 Some(&plan.name),
@@ -130,11 +128,11 @@ pub(crate) async fn write_once(
     }
 }
 
-/// Waits for the lock that `etcdctl hook write` holds while it works on this hook, and takes that
-/// lock. Closing the returned file releases it.
+/// Waits until no `etcdctl hook write` is working on this hook, and locks out new ones until the
+/// returned file is closed.
 ///
-/// A starting hook service calls this to wait until `hook write` has finished. The service would
-/// otherwise fail, because `hook write` also holds a second lock, on the hook's state file.
+/// The hook service calls this at startup. It would otherwise fail if it found the hook's state
+/// file locked by `hook write`.
 pub(crate) async fn lock_gate(plan: &StatePlan) -> Result<File, StateError> {
     let path = plan.state.with_file_name(format!(".{}.gate", plan.name));
     loop {
@@ -179,9 +177,8 @@ async fn try_write(
         recovery: TrialRecovery::default(),
     };
 
-    // If the hook uses `rollout` or rollback and has run before, just restore any missing files.
-    // Leave new changes to `etcd-hooks.service`, because this one-shot command can neither take a
-    // turn nor roll back.
+    // This one-shot command can neither take a turn nor roll back. If the hook needs either, leave
+    // all changes after its first run to `etcd-hooks.service`.
     let needs_service = plan.at_once.is_some() || plan.rolls_back;
     if needs_service && !is_first_run(&attempt) {
         return restore_lost_files(&mut attempt).await;
@@ -225,10 +222,7 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
         return Ok(attempt.restore().await?);
     }
 
-    // There are no saved files to restore, so render the lost files from the current keys. Install
-    // the result only if it equals what the hook last wrote, and the hook has no failed or
-    // unfinished change. Anything else would apply a change, which only `etcd-hooks.service` may
-    // do.
+    // There are no saved files to restore, so render the lost files from the current keys.
     let prepared = render(attempt).await?;
     let is_settled = matches!(attempt.record.progress, None | Some(Progress::Settled));
     let is_unchanged = prepared.files.as_ref().is_ok_and(|files| {
@@ -236,6 +230,8 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
             attempt.record.files.get(&file.dest) == Some(&digest([file.content.as_bytes()]))
         })
     });
+    // Only `etcd-hooks.service` may apply a change. Refuse if an earlier change has failed or is
+    // unfinished, or if the result differs from what the hook last wrote.
     if !is_settled || !is_unchanged {
         return Err(needs_service);
     }
@@ -364,10 +360,9 @@ fn has_usable_files(plan: &StatePlan) -> bool {
     let bytes = fs::read(&plan.state).unwrap_or_default();
     let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
 
-    // After a failed change, count the last good files as usable even if some output files are
-    // missing. A rollback deletes the files that the change added, and then restarts the service.
-    // If the service runs `etcdctl hook write` (this code) in `ExecStartPre`, waiting for the
-    // deleted files would block that restart.
+    // After a failed change, the last good files are enough. A rollback deletes the files that the
+    // change added, and restarts the service. Waiting for the deleted files would block that
+    // restart if the service runs `hook write` in `ExecStartPre`.
     let has_failed =
         record.has_rolled_back() || matches!(record.progress, Some(Progress::Failed { .. }));
     if plan.rolls_back && has_failed && has_good_files(plan, &record) {

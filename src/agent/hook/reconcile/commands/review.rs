@@ -1,11 +1,8 @@
 //! Checks whether a proposed key change would break a hook. The hook files are not available here,
 //! so the check uses what hosts report about their hooks.
 //!
-//! If a template is stored in a key, the check renders it with the new values, because type errors
+//! Templates that are stored in keys are test-rendered with the new values, because type errors
 //! appear only with actual values.
-//!
-//! If the check lacks keys or environment variables that the real host has, a rendering error may
-//! be spurious, and does not block the change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -96,11 +93,10 @@ impl<'a> Review<'a> {
             .any(|(key, _)| subjects.iter().any(|subject| subject.has_key(key)))
     }
 
-    /// Checks that a hook's `vars` and templates are still valid after the proposed change. Covers
-    /// only templates that are stored in keys.
+    /// Checks that the hook's `vars`, and those of its templates that are stored in keys, are still
+    /// valid after the proposed change.
     ///
-    /// Set `is_guessed` if only the keys of the hook's templates are known, and its other settings,
-    /// such as `syntax`, are guesses.
+    /// `is_guessed` means that the hook's settings, such as `syntax`, had to be guessed.
     pub(crate) async fn check(&mut self, hook: &RenderingHook, is_guessed: bool) {
         let Some(first_host) = hook.hosts.first() else {
             return;
@@ -133,9 +129,6 @@ impl<'a> Review<'a> {
 
     /// Validates the changed keys from which the hook reads template variables (its `vars`
     /// setting). Returns whether the hook can use the new values.
-    ///
-    /// `${host}` in that setting matches any name here, so the variables of hosts that have not
-    /// joined yet are validated too.
     fn check_changed_vars(&mut self, hook: &RenderingHook, user: &str) -> bool {
         let inputs = &hook.inputs;
         let origin = format!("variables of {user}");
@@ -143,13 +136,14 @@ impl<'a> Review<'a> {
 
         for (key, value) in self.list_changes() {
             let is_template = inputs.templates.iter().any(|template| template.key == key);
+            // Let `${host}` in a pattern match any name, to cover hosts that have not joined yet.
             if is_template || !inputs.vars.iter().any(|pattern| is_vars_key(pattern, key)) {
                 continue;
             }
 
             if let Some(Err(error)) = value.map(|document| check_vars(key, document)) {
-                // Report the invalid value as a warning, not an error, if no known host reads the
-                // key. The key may match a `${host}` pattern in the hook's `vars` only by chance.
+                // If no known host reads the key, report a warning instead of an error. The key may
+                // match by chance, as `/vars/README` matches `/vars/${host}`.
                 let is_read = hook.hosts.iter().any(|host| {
                     inputs
                         .vars
@@ -300,14 +294,12 @@ impl<'a> Review<'a> {
         }
     }
 
-    /// Adds a rendering error to the review's findings. The error blocks the change only if both
-    /// conditions hold:
-    ///
-    /// - The template itself is wrong. A missing key does not count, because the next change may
-    ///   add the key.
-    /// - The review had all of the host's keys and environment (`is_exact`).
+    /// Adds a rendering error to the findings. `is_exact` says whether the rendering had all of the
+    /// host's keys and environment. If not, the error could be spurious, and blocks nothing.
     fn add_failure(&mut self, error: &PrepareError, keys: &HookKeys, is_exact: bool, origin: &str) {
         let text = describe_error(error, self.hides_values);
+        // Block the change only if the template itself is wrong. A missing key does not count,
+        // because the next change could add it.
         let is_mistake = is_template_mistake(error) && !keys.is_about_stand_in(&text);
 
         match (is_mistake, is_exact) {
@@ -362,8 +354,8 @@ impl HookKeys {
         keys.find(|key| self.is_unreadable(key))
     }
 
-    /// Gives a placeholder value to each key that the template reads with `get` but that the user
-    /// may not read. The template can then be checked even if it uses secrets.
+    /// Gives a placeholder value to each key that the template needs but the user has no permission
+    /// to read, such as a secret. Finds those keys by searching `source` for `get('KEY')`.
     fn add_stand_ins(&mut self, source: &str) {
         for arguments in source.split("get(").skip(1) {
             let mut pieces = arguments.trim_start().split(['\'', '"']);
@@ -377,18 +369,16 @@ impl HookKeys {
         }
     }
 
-    /// Returns whether the error `message` is about a key in `stand_ins`. The caller may not read
-    /// those keys, so templates get placeholder values for them. The error might not occur with the
-    /// real value.
+    /// Returns whether `message` is about a key that was given a placeholder value. Such an error
+    /// might not occur with the real value.
     fn is_about_stand_in(&self, message: &str) -> bool {
         self.stand_ins
             .iter()
             .any(|key| message.ends_with(&format!("(key {})", excerpt(key))))
     }
 
-    /// Selects the hosts for which to test the templates. Hosts with the same `vars` documents get
-    /// the same output, so only one of them is selected. If a template reads `host`, all hosts are
-    /// selected.
+    /// Selects the hosts for which to test-render a template, skipping those that would repeat
+    /// another host's output. `reads_host` says whether the template uses the `host` variable.
     fn select_hosts<'h>(
         &self,
         hook: &'h RenderingHook,

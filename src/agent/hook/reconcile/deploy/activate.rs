@@ -47,18 +47,18 @@ pub(crate) struct TrialTerms {
     /// Whether the command needs the host-wide lock that keeps the commands of different rollouts
     /// from overlapping.
     pub(crate) is_exclusive: bool,
-    /// A receiver for newly rendered files, paired with the digest of the files being applied.
-    /// Files with a different digest supersede the change in progress, so the hook stops waiting
-    /// for `verify` when they arrive.
+    /// Lets the turn stop waiting for `verify` when a newer change supersedes it. Holds a receiver
+    /// of newly rendered files, and the digest of the files being applied to compare them with.
     pub(crate) renderings: Option<(watch::Receiver<Option<Prepared>>, String)>,
     /// The information that the cluster sent when it granted the turn, such as which services may
     /// be withdrawn. Empty below cluster version 6.
     pub(crate) granted: TurnTerms,
     /// The digest of the key values that last succeeded on all hosts of the rollout.
     pub(crate) proven: Option<String>,
-    /// Whether this rollback undoes a failed change, rather than replacing lost files. If so, the
-    /// hook prefers to restore the files that last succeeded on all hosts, because files that have
-    /// succeeded only on this host may still prove faulty.
+    /// Whether this rollback undoes a failed change, rather than replacing lost files.
+    ///
+    /// Undoing a change prefers the files that last succeeded on all hosts. Files that succeeded
+    /// only on this host could still be faulty.
     pub(crate) undoes_change: bool,
     /// Whether a rollback skips `verify`, because `verify` is known to fail even with the last good
     /// files.
@@ -77,11 +77,10 @@ pub(crate) struct Activation {
     process: TurnProcess,
     /// The host-wide lock that serializes the commands of different rollouts.
     lock: Option<Lock>,
-    /// The lock shared by all hooks whose `check` runs the same program, such as `nginx`.
+    /// The lock that keeps one hook's `command` from loading another hook's unchecked files. Hooks
+    /// share it if their `check` runs the same program, such as `nginx`.
     ///
-    /// A hook takes the lock before it installs files for `check` to validate, and holds it until
-    /// its `command` ends. This keeps one hook's `command` from loading another hook's unchecked
-    /// files.
+    /// It is held from before the files are installed until `command` ends.
     pub(crate) service_lock: Option<Lock>,
     /// The outcome and output of the last failed command or `verify`. A success clears it.
     failure: Option<(Outcome, String)>,
@@ -120,14 +119,12 @@ impl Activation {
             return;
         }
 
-        // Set `has_newer_files` if a key change during this turn has produced different files. The
-        // turn may then end early, so that the newer files can be applied.
-        //
-        // Ignore rendered files that match the files on disk, as happens when the keys are reverted
-        // during a rollback. Setting the flag then would abort the rollback's `verify`.
+        // Files that are already on disk do not count as newer. Otherwise, reverting the keys
+        // during a rollback would abort the rollback's `verify`.
         let needs_no_write =
             |file: &Rendered| file.is_in_place() || is_left_alone(plan, record, file);
         let differ = |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(needs_no_write);
+        // If a key change has produced different files, the turn can end early to apply them.
         self.has_newer_files = renderings
             .borrow_and_update()
             .as_ref()
@@ -221,9 +218,9 @@ impl Attempt {
         let announced = list_announced(&self.client).await;
         let services = &self.record.services;
 
-        // Count the host as recovered if at least one service is announced, because the others may
-        // be down through another hook's fault. Returning false would rerun this hook's command,
-        // which could restart the last healthy instance of a service.
+        // One announced service is enough, because another hook could be keeping the others down. A
+        // host that counts as not recovered reruns the command, which could restart a service's
+        // last healthy instance.
         services.is_empty() || services.iter().any(|service| announced.contains(service))
     }
 
@@ -257,10 +254,9 @@ impl Attempt {
     ) -> Result<(), ApplyError> {
         if !turn.is_withholding() {
             if !self.record.services.is_empty() {
-                // No service has to be withdrawn, but call `withhold` anyway. The file that it
-                // writes tells the announcers that a turn is running, so a stopping announcer tries
-                // for longer to remove its key. Ignore an error, because nothing else depends on
-                // this file.
+                // An empty selection withdraws nothing, but tells the announcers that a turn is
+                // running. A stopping announcer then tries for longer to remove its key. This is
+                // only a hint, so ignore an error.
                 let _ = self.withhold(Selection::default());
             }
             return Ok(());
@@ -270,9 +266,8 @@ impl Attempt {
         let may_postpone = !keys.is_empty() && !terms.is_rollback && !terms.granted.is_overridden;
         if !keys.is_empty() {
             self.log(&format!("withdrawing {}", keys.join(", ")));
-            // Save the state file, which lists the hook's services, before withdrawing them. If the
-            // hook restarts, it cannot rediscover services that are no longer announced. Ignore a
-            // failed save, because a later save reports the error if it persists.
+            // Save the list of services first, because a restarted hook cannot rediscover withdrawn
+            // services. If saving keeps failing, a later save reports the error.
             let _ = self.save().await;
         }
 
@@ -351,9 +346,8 @@ impl Attempt {
             activation.failure = Some((outcome, self.output.take()));
         }
 
-        // If `verify` has failed after passing earlier (phase `Returning`), check now whether the
-        // cluster is reachable. An outage that has just begun could otherwise be mistaken for a
-        // failure of the service.
+        // In this phase, `verify` has already passed once. Check that the cluster is reachable, so
+        // that a new cluster outage is not mistaken for a failure of the service.
         if activation.turn.phase() == TurnPhase::Returning {
             activation.observer.probe_cluster().await;
         }

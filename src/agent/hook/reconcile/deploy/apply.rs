@@ -58,16 +58,14 @@ pub(crate) struct TrialRecovery {
     /// The last successfully applied files, if they have yet to be saved to disk for a future
     /// rollback.
     pub(crate) unsaved: Option<FileSet>,
-    /// The files that the current rollback is restoring, if it returns to the version that last
-    /// succeeded on all hosts. `None` if it returns to this host's own last good files, or if no
-    /// rollback is running.
+    /// The files that last succeeded on all hosts, if the rollback has chosen them as its target.
+    /// If `None`, a rollback restores the files that last succeeded on this host.
     pub(crate) proven: Option<FileSet>,
-    /// Open handles to the replaced files, which reserve disk space for a rollback. A rollback
-    /// first closes the handles, to free that space for the files that it restores.
+    /// Open handles to the replaced files, which keep their disk space allocated. A rollback closes
+    /// the handles first, so that it has room even on a full disk.
     pub(crate) replaced: Vec<File>,
-    /// Whether the hook's command succeeded during the last rollback, but a later step, such as
-    /// `verify`, failed. The service may just have been slow to start, so the next rollback attempt
-    /// skips the command if the service has recovered by then.
+    /// Whether the last rollback failed only after its command had succeeded, for example in
+    /// `verify`. If the service was just slow to start, the next attempt can skip the command.
     pub(crate) has_run_rollback: bool,
     pub(crate) withheld: Withheld,
 }
@@ -346,8 +344,8 @@ impl Attempt {
 
         let before = self.record.clone();
         let new = self.begin_replacing(change).await;
-        // On an error, undo the changes that `begin_replacing` made to `self.record`. They could
-        // trigger a rollback, although no output file has been permanently replaced yet.
+        // On an error, reset `self.record`, which `begin_replacing` has modified. No file has been
+        // replaced for good, so the record must not trigger a rollback.
         let new = new.inspect_err(|_| self.record = before)?;
 
         match change.installed.take() {
@@ -465,12 +463,10 @@ impl Attempt {
         }
     }
 
-    /// Protects existing files from a hook that has found none of its keys, perhaps because it uses
-    /// the wrong API (v2 or v3). Fails if both of these conditions hold:
-    ///
-    /// - The hook would overwrite a non-empty file that it did not write.
-    /// - The hook's keys may exist in the other API's keyspace.
+    /// Refuses to overwrite another program's file if the hook seems to use the wrong API (v2 or
+    /// v3). Call this when the hook has found none of its keys.
     async fn refuse_unmanaged_overwrite(&self, changed: &[&Path]) -> Result<(), ApplyError> {
+        // Protect only non-empty files that this hook did not write.
         let is_foreign = |dest: &&&Path| {
             !self.record.files.contains_key(**dest)
                 && dest.metadata().is_ok_and(|found| found.len() > 0)
@@ -479,6 +475,8 @@ impl Attempt {
             return Ok(());
         };
 
+        // Refuse if the keys turn up elsewhere, such as in the other keyspace, or if no member
+        // responds to the search.
         let reason = match elsewhere::find(&self.client, &self.plan.subject).await {
             Ok(None) => return Ok(()),
             Ok(Some(warning)) => warning,
@@ -522,16 +520,15 @@ impl Attempt {
     }
 }
 
-/// Returns whether the hook may save time by running disk syncs concurrently, with each other and
-/// with its command.
-///
-/// Always false for a hook that may have to undo its change: one with a top-level `check`,
-/// `verify`, rollback or `rollout`.
+/// Returns whether the hook runs its `fsync` calls concurrently with other work, so that its
+/// command starts sooner.
 fn overlaps_disk_work(plan: &StatePlan) -> bool {
     // Limit the number of files, because concurrent syncing keeps up to three extra descriptors
     // open per file.
     const FILES_MAX: usize = 8;
 
+    // A hook with `verify`, rollback, `rollout` or a top-level `check` might have to undo its
+    // change, so it waits for each `fsync` before the next step.
     !plan.is_guarded() && plan.hook_check().is_none() && plan.files.len() <= FILES_MAX
 }
 
@@ -555,9 +552,8 @@ fn write_new(
     restore_old_files(plan)?;
     plan.create_directories()?;
 
-    // Sync and close each new file at once if any template has a `check` command. The command may
-    // execute the file, which fails while the file is open for writing. Without a check, the sync
-    // may be delayed to save time.
+    // Delaying the sync keeps a file open for writing, and such a file cannot be executed. A
+    // `check` command might execute it, so do not delay if there is one.
     let has_checks = plan.files.iter().any(|file| file.check.is_some());
     let is_sync_delayed = overlaps_disk_work(plan) && !has_checks;
 

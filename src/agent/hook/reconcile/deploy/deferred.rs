@@ -24,11 +24,10 @@ pub(crate) struct DeferredWork {
     syncing: JoinHandle<Result<(), WriteError>>,
 }
 
-/// Opens the files that a change is about to replace: the state file, the old output files, and
-/// their backups.
+/// Opens the files that a change is about to replace, so that replacing them is fast.
 ///
-/// Replacing a file normally frees its disk blocks at once, which is slow and would delay the
-/// hook's command. The blocks of an open file are not freed until it is closed.
+/// Freeing a replaced file's disk blocks is slow, and would delay the hook's command. For an open
+/// file, the kernel postpones that work until the file is closed.
 pub(crate) fn open_replaced(plan: &StatePlan, new: &[NewFile]) -> Vec<File> {
     let old = new.iter().map(|file| file.old.to_path_buf());
     let backups = new

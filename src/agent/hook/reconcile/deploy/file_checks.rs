@@ -21,9 +21,10 @@ const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 /// The polling interval while another hook holds a service's lock.
 const LOCK_EVERY: Duration = Duration::from_millis(50);
 
-/// The pause before a hook installs its unchecked files, if it had to wait for another hook in
-/// `lock_service`. The other hook's command may return as soon as it has sent a reload signal, so
-/// the service may still be reading the files.
+/// The time that a service gets to finish another hook's reload, before this hook installs
+/// unchecked files. The other hook's command may have returned right after sending a reload signal.
+///
+/// Applies only if `lock_service` had to wait for that hook.
 const RELOAD_GRACE: Duration = Duration::from_secs(1);
 
 impl Attempt {
@@ -52,9 +53,8 @@ impl Attempt {
         Ok(())
     }
 
-    /// Runs the templates' `check` commands on copies of the files that `change` leaves unchanged.
-    /// A new definition of the hook may have different checks, which those files have not passed
-    /// yet.
+    /// Runs the templates' `check` commands on copies of the files that `change` does not touch.
+    /// This is needed after an edit of the hook, which may have added or changed checks.
     pub(crate) async fn check_unchanged(
         &self,
         mut files: Vec<Rendered>,

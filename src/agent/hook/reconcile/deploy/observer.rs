@@ -114,9 +114,10 @@ impl Observer {
         }
     }
 
-    /// Returns the current state of the services and the cluster. Checks the services' systemd
-    /// units only if `is_after_command` is set, because the hook's command may legitimately stop
-    /// and start them.
+    /// Returns the current state of the services and the cluster.
+    ///
+    /// Set `is_after_command` to check the services' systemd units too. Until the hook's command
+    /// has finished, it is normal for those units to stop and start.
     pub(crate) async fn observe(&mut self, is_after_command: bool) -> Observation {
         let mut observed = Observation::default();
         if self.services.is_empty() {
@@ -186,9 +187,8 @@ impl UnitHistory {
         } else if state.is_stopped() {
             UnitProgress::Stopped
         } else if state.is_starting() || state.has_failed() {
-            // A failed unit reaches this branch only if it has a queued job or awaits an automatic
-            // restart, so report it as `Starting`. For example, the hook's command may have killed
-            // the service on purpose, relying on `Restart=`.
+            // A failed unit counts as starting while systemd has a job or a restart pending for it.
+            // For example, the hook's command can kill the service and rely on `Restart=`.
             UnitProgress::Starting
         } else {
             UnitProgress::Running
@@ -202,13 +202,13 @@ async fn query_unit(service: &LocalService, announcers: &[Item]) -> Option<(Stri
         return Some((unit.to_owned(), UnitState::query(unit).await?));
     }
 
-    // Announcers of release 0.3.0 or older do not report their service's unit. Take its name from
-    // the key, `/services/<name>/...`, instead. Trust that name only if the packaged announcer unit
-    // `etcd-announce@<name>` is active.
+    // Announcers of release 0.3.0 or older do not report their service's unit. Guess it from the
+    // key: `/services/web/...` suggests the unit `web`.
     service
         .select(announcers)
         .find(|item| item.announcer.is_none())?;
     let (name, _) = service.key.strip_prefix("/services/")?.split_once('/')?;
+    // Trust the guess only if the packaged announcer for that unit is running.
     let announcer = UnitState::query(&format!("etcd-announce@{name}")).await?;
     if !announcer.is_active() {
         return None;

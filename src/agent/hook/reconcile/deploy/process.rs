@@ -64,15 +64,14 @@ impl TurnProcess {
         self.raise(Stage::Terminating);
     }
 
-    /// Waits up to one `TICK` for the child process to end, and returns its outcome if it does. If
-    /// the hook's `shutdown` has reached `Terminating` or `Killing`, the child gets SIGTERM or
-    /// SIGKILL.
+    /// Waits up to one `TICK` for the child process to end, and returns its outcome if it does.
     pub(crate) async fn wait(&mut self, shutdown: Stage) -> Option<Outcome> {
         if !self.is_running() {
             sleep(TICK).await;
             return None;
         }
 
+        // Forward the hook's shutdown to the child: SIGTERM at `Terminating`, SIGKILL at `Killing`.
         self.raise(shutdown);
         match timeout(TICK, self.task.join_next()).await.ok()?? {
             Ok(Outcome::Stopped) if self.is_timed_out => Some(Outcome::TimedOut(self.limit)),

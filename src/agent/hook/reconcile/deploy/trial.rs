@@ -59,9 +59,8 @@ impl Attempt {
                     .then(|| FileSet::load(&plan, &record).ok())?
             });
 
-            // A rollback is normally pointless if the last good files equal the new files. Allow it
-            // anyway if the hook's definition has changed, because a rollback also runs the
-            // previous definition's commands.
+            // An edited hook can roll back even if its files stay the same, because the rollback
+            // runs the commands of its previous definition.
             let has_previous = good.is_some() && plan.find_previous(&record).is_some();
             let mut dests = plan.files.iter().map(|file| &file.dest);
             Ok(Comparison {
@@ -99,11 +98,8 @@ impl Attempt {
     /// Installs the newly rendered files, and runs the hook's command and `verify`. Returns false
     /// if there was nothing to do.
     ///
-    /// A hook with `verify`, rollback or `rollout` normally runs its commands even if the files on
-    /// disk are already up to date.
-    ///
-    /// If an error occurs once files may have been replaced, `record.is_command_pending` stays set,
-    /// so that the next attempt runs the command.
+    /// If this fails after it has begun to replace files, the command stays pending for the next
+    /// attempt.
     pub(crate) async fn try_state(
         &mut self,
         prepared: Prepared,
@@ -141,14 +137,15 @@ impl Attempt {
             }
         }
 
+        // A hook with `verify`, rollback or `rollout` runs its command even if the files on disk
+        // are already up to date.
         change.is_forced = self.plan.is_guarded() || untried == UntriedSteps::Command;
 
         // Run the check before withdrawing the services, so that invalid files cause no downtime.
         Box::pin(self.check_together(&mut change)).await?;
 
-        // The hook may be resuming an interrupted change, for example because its command rebooted
-        // the host. If the command has already run, skip it, provided that `verify` passes or the
-        // hook has no `verify`.
+        // Do not repeat a command that ran before the hook was interrupted, such as one that
+        // rebooted the host. Repeat it only if the hook has a `verify` that does not pass.
         let is_resumed =
             has_run && (self.plan.verify.is_none() || self.probe_service().await == Some(true));
         let mut activation = self.withdraw(terms, is_resumed).await?;
@@ -185,14 +182,13 @@ impl Attempt {
     }
 
     /// Writes the new files beside the old ones, and runs their checks.
-    ///
-    /// If the hook is defined in a key, a new definition may have different checks. So until that
-    /// definition has succeeded on this host, the unchanged files are checked too.
     async fn check_version(&self, prepared: Prepared) -> Result<Change, ApplyError> {
         if !self.plan.is_untried(&self.record) {
             return self.write_and_check(prepared).await;
         }
 
+        // The hook has a new definition that has not succeeded on this host yet. Its checks might
+        // be different, so run them on the unchanged files too.
         let files = prepared.files.clone().unwrap_or_default();
         let change = self.write_and_check(prepared).await?;
         Box::pin(self.check_unchanged(files, &change)).await?;
@@ -215,15 +211,14 @@ impl Attempt {
         }
 
         if self.plan.verify.is_some() {
-            // Run only `verify`. Passing `true` (`is_resumed`) makes `withdraw` leave the services
-            // announced, and makes the turn skip the command.
-            //
-            // `verify` must keep passing for `hold`. Use zero unless the hook sets `healthy-for`,
-            // because the service is not restarted.
+            // The service is not restarted, so `verify` need not keep passing for any time, unless
+            // the hook sets `healthy-for`.
             let terms = TrialTerms {
                 hold: self.plan.hook.healthy_for.unwrap_or_default(),
                 ..terms.clone()
             };
+            // Run only `verify`. Passing `true` leaves the services announced, and skips the
+            // command.
             let mut activation = self.withdraw(&terms, true).await?;
             self.activate(&mut activation).await?;
         }
@@ -270,9 +265,8 @@ impl Attempt {
         Ok(true)
     }
 
-    /// Reads the current output files, to keep them for a later rollback. For a file that another
-    /// program has edited (`change.edited`), keeps the template's output instead of the content on
-    /// disk. Returns `None` if rollback is disabled.
+    /// Reads the current output files, to keep them for a later rollback. Returns `None` if
+    /// rollback is disabled.
     async fn capture(&self, change: &Change, state: &str) -> Result<Option<FileSet>, ApplyError> {
         if !self.plan.rolls_back {
             return Ok(None);
@@ -280,6 +274,7 @@ impl Attempt {
 
         let plan = Arc::clone(&self.plan);
         let mut files = in_thread(move || FileSet::capture(&plan)).await?;
+        // If another program has edited a file, keep the template's output instead of the edit.
         for file in &change.edited {
             files.set_content(file);
         }
@@ -319,10 +314,9 @@ impl Attempt {
     }
 
     /// Chooses the files for a rollback, preferring those that last succeeded on all hosts.
-    ///
-    /// Those files may contain obsolete values that no longer work. So if a rollback to them has
-    /// just failed, chooses the files that last succeeded on this host instead.
     async fn choose_rollback_files(&mut self) {
+        // If `proven` is set, a rollback to those files has just failed, perhaps because their
+        // values are obsolete. Clear it, to use the files that last succeeded on this host.
         if self.recovery.proven.take().is_some() {
             return;
         }
@@ -357,9 +351,8 @@ impl Attempt {
         let record = self.record.clone();
         let unsaved = self.find_unsaved_files();
         let good = in_thread(move || {
-            // First revert any files that were installed temporarily for the hook's `check` and are
-            // still in place. If they were reverted later, that would overwrite the last good
-            // files, which are restored below.
+            // The hook's `check` might have left temporarily installed files in place. Revert them
+            // first, because doing so later would overwrite the restored files.
             restore_old_files(&plan)?;
             let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
             Ok(good.without_edited(&plan, &record))
@@ -405,10 +398,9 @@ impl Attempt {
             let _ = self.save().await;
         }
 
-        // A rollback normally restores the files and runs the hook's command. Skip both if a
-        // previous rollback attempt has completed them, the files are still in place, and the
-        // service has recovered. Recovery alone is not enough, because a healthy service may still
-        // have the bad files loaded.
+        // Do not repeat a rollback that has already restored the files and run the command, if the
+        // service has recovered since. A healthy service alone proves nothing, because it might
+        // still have the bad files loaded.
         let is_resumed = self.recovery.has_run_rollback
             && !self.lacks_good_files().await
             && self.has_recovered().await;

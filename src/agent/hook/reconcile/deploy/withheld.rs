@@ -31,24 +31,21 @@ impl Attempt {
         self.recovery.withheld = Withheld::default();
     }
 
-    /// Allows the services that the hook withdrew for a change to be announced again.
-    ///
-    /// Does nothing if the change is unfinished (`is_command_pending`) and the withdrawal covers
-    /// services from the hook's `services` setting. Those services must get no traffic while their
-    /// files are unverified.
+    /// Allows the hook's services to be announced again, unless they must wait for an unfinished
+    /// change.
     pub(crate) fn release_unless_pending(&mut self) {
+        // `names` holds the services from the hook's `services` setting. While the command is
+        // pending, their files are unverified, so they must get no traffic.
         if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
             self.release_services();
         }
     }
 
-    /// Decides after a restart whether the hook's services stay withdrawn. Takes over or releases
-    /// the *lease file*, which tells announcers to keep them withdrawn.
-    ///
-    /// They stay withdrawn if the hook is configured to withdraw them during changes, and its
-    /// command is still pending. This keeps clients away from a service whose files are unverified.
+    /// After the hook restarts, takes over or releases the file that tells announcers not to
+    /// announce the hook's services.
     pub(crate) fn inherit_lease(&mut self) {
         if self.plan.withholds() && self.record.is_command_pending {
+            // The change is unfinished, so keep clients away until the files are verified.
             let selection = Selection {
                 keys: Vec::new(),
                 names: self.plan.named_services().to_vec(),

@@ -49,9 +49,10 @@ pub(crate) struct FeedState {
     pub(crate) version: u64,
     /// The store index up to which the changes of the watched keys have been received.
     pub(crate) index: u64,
-    /// The index of the last watch event that was skipped because a full read of the keys already
-    /// included its change. Such an event does not advance `version`. Hooks must still report this
-    /// index as applied, because an announcer may be waiting for them to apply its write.
+    /// The index of the last watch event that was skipped because a full read already included it.
+    ///
+    /// Such an event does not advance `version`. Hooks must still report its index as applied,
+    /// because the announcer that wrote the key may be waiting for that report.
     pub(crate) overtaken: u64,
     /// The index from which the keys have been followed without interruption.
     pub(crate) start: u64,
@@ -85,9 +86,8 @@ pub(crate) struct Follower {
     /// The store index from which the keys have been watched without interruption.
     start: u64,
     waiting: Vec<TreeRequest>,
-    /// The time at which to ask the members whether the watches have caught up. A snapshot of the
-    /// keys cannot be taken until every watch has delivered its events up to the index
-    /// `replica.barrier`.
+    /// The next time to ask the members whether the watches have caught up. Used only while a
+    /// snapshot of the keys is waiting for the watches.
     probe_at: Instant,
     /// The deadline for all watches to reach `replica.barrier`, the store index of the next
     /// snapshot of the keys. If the watches miss the deadline, the keys are reread from the
@@ -246,9 +246,10 @@ impl Follower {
         self.subjects[0].recursive || self.subjects[0].api == Api::V3
     }
 
-    /// Stops serving key snapshots to hooks, and switches to `phase`. If the current phase is
-    /// `NeedsListing`, keeps that phase, because all keys must still be reread.
+    /// Stops serving key snapshots to hooks until the local copy is up to date again. `phase` says
+    /// how to bring it up to date.
     fn interrupt(&mut self, phase: Phase) {
+        // Do not cancel a pending reread of all keys.
         if self.phase != Phase::NeedsListing {
             self.phase = phase;
         }
@@ -260,9 +261,7 @@ impl Follower {
     /// Brings the local copy of the keys up to date after all `watches` have connected. `index` is
     /// the store index at which the last one connected.
     ///
-    /// Returns `Break` if the caller must restart the watches. This happens if a v3 watch's key
-    /// range no longer matches what the user may read, since a running watch cannot change its
-    /// range.
+    /// Returns `Break` if the caller must restart the watches.
     async fn catch_up(
         &mut self,
         index: u64,
@@ -275,6 +274,8 @@ impl Follower {
 
         self.list(index).await?;
         for (watch, tree) in watches.iter().zip(self.replica.trees()) {
+            // Restart if a v3 watch's key range no longer matches what the user may read. A running
+            // watch cannot change its range.
             if watch.differs_from(tree.coverage) {
                 return Ok(ControlFlow::Break(()));
             }
@@ -393,10 +394,8 @@ impl Follower {
 
     /// Starts taking a consistent snapshot of the keys, at index `at_least` or later.
     ///
-    /// The watches advance independently, so the snapshot must wait until all of them have reached
-    /// one index, the *barrier*. This function picks a barrier that does not split a transaction,
-    /// and checks which watches have reached it. If no barrier can be found, it rereads all keys
-    /// instead.
+    /// The watches advance independently, so the snapshot waits until all of them have reached one
+    /// index, the *barrier*. If no barrier can be found, all keys are reread instead.
     async fn set_barrier(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
         let at_least = at_least.max(self.replica.index());
         self.replica.barrier = self.find_barrier(at_least).await;
@@ -411,36 +410,29 @@ impl Follower {
         }
     }
 
-    /// Chooses an index at which to take a consistent snapshot of the keys. The index is not below
-    /// `at_least`, and not in the middle of a transaction.
-    ///
-    /// A v3 transaction has a single revision, so `at_least` itself qualifies. A v2 transaction can
-    /// span several indices, so a member's current index is used instead. Returns `None` if that
-    /// member provides no usable index.
+    /// Chooses the index for a consistent snapshot of the keys: `at_least` or later, and not in the
+    /// middle of a transaction. Returns `None` if it cannot find one.
     async fn find_barrier(&self, at_least: u64) -> Option<u64> {
+        // A v3 transaction has a single revision, so any revision will do.
         if self.subjects[0].api == Api::V3 {
             return Some(at_least);
         }
 
-        // Fetch the current index from the member that sent the latest event, because other members
-        // may lag behind that event.
+        // A v2 transaction can span several indices, so use a member's current index. Ask the
+        // member that sent the latest event, because the others may lag behind it.
         let watched = self.members.iter().zip(&self.replica.parts);
         let (member, _) = watched.max_by_key(|(_, part)| part.tree.index)?;
         let status = fetch_status(&self.client, member.as_ref()?).await.ok()?;
 
-        // Return the index only if the server is oxetcd. `probe` will later ask the server whether
-        // the watches have received all events up to this index. Other etcd implementations cannot
-        // answer that, and may lose events. For those servers, return `None`, which makes the
-        // caller reread all keys.
+        // Require oxetcd. Other servers may lose events, and cannot confirm that a watch has
+        // received all events up to this index.
         (status.is_oxetcd && status.index >= at_least).then_some(status.index)
     }
 
-    /// Checks whether each watch has delivered all events up to `replica.barrier`, the index at
-    /// which the next snapshot of the keys is taken.
+    /// Asks the members whether each watch has delivered all events up to `replica.barrier`.
     ///
-    /// If a watch has not reached that index, either its keys are unchanged or its events are still
-    /// in flight. Asks a member which is the case. Rereads the keys if that request fails, or if
-    /// the events do not arrive by `settle_by`.
+    /// A silent watch proves nothing by itself: its keys may be unchanged, or its events may still
+    /// be in flight.
     async fn probe(&mut self) -> Result<(), Box<KeyReadError>> {
         let Some(barrier) = self.replica.barrier else {
             return Ok(());
@@ -451,6 +443,7 @@ impl Follower {
             match timeout_at(self.settle_by, self.has_reached(at, barrier)).await {
                 Ok(Ok(true)) => self.replica.advance(at, barrier),
                 Ok(Ok(false)) if Instant::now() < self.settle_by => {}
+                // The request failed or time has run out, so reread the keys instead.
                 Ok(Ok(false) | Err(_)) | Err(_) => return self.relist(barrier).await,
             }
         }
@@ -473,10 +466,8 @@ impl Follower {
         }
 
         if subject.api == Api::V3 {
-            // The cached `tree` is current up to revision `reached`. It is also current at
-            // `barrier` if no key was written or deleted in between. After a write,
-            // `count_if_unwritten` returns `None`. After a deletion, it returns less than the
-            // cached number of keys (`range_keys`).
+            // Check that no key changed between the revisions `reached` and `barrier`. A write
+            // makes the count `None`, and a deletion makes it lower than the cached count.
             let count =
                 v3::count_if_unwritten(&self.client, subject, tree.coverage, *reached, barrier);
             return Ok(count.await? == Some(tree.range_keys));
@@ -497,9 +488,8 @@ impl Follower {
             return;
         };
 
-        // Choose the snapshot's index. Normally it is the index of the last change to the watched
-        // keys. After an interrupted watch, use the store's index (`barrier`), which is what
-        // listing the keys again would return.
+        // Label the snapshot with the index of the last change to the watched keys. After an
+        // interruption, use the store's index (`barrier`) instead, as a full reread would.
         let is_live = self.phase == Phase::Live;
         let index = if is_live {
             self.replica.index()

@@ -1,10 +1,11 @@
 //! Combines the events of a hook's watches into consistent snapshots of its keys. This module does
 //! no I/O.
 //!
-//! Events from different watches are not ordered, and a v2 transaction arrives as several events.
-//! To take a snapshot, the hook therefore picks a *barrier*: a store index that splits no
-//! transaction and includes every event applied so far. Later events are buffered until all watches
-//! have reached the barrier.
+//! One watch can lag behind another, and a v2 transaction arrives as several events. Yet a snapshot
+//! must show all keys at the same store index.
+//!
+//! The hook therefore picks an index, the *barrier*, and buffers later events until all watches
+//! have reached it. The barrier never splits a transaction, and never precedes an applied event.
 
 use std::sync::Arc;
 
@@ -19,11 +20,8 @@ pub(crate) struct Replica {
     pub(crate) parts: Vec<Part>,
     pub(crate) warnings: Warnings,
     pub(crate) barrier: Option<u64>,
-    /// The watch events that are newer than `barrier`, the store index at which a snapshot is being
-    /// taken. They must not appear in that snapshot, so they are buffered until all watches have
-    /// reached `barrier`. A timeout in `Follower` limits the wait.
-    ///
-    /// Each entry includes the position of its watch in `parts`.
+    /// The changes that are too new for the snapshot being taken, each with the position of its
+    /// watch in `parts`. They wait here until all watches reach `barrier`, or `Follower` times out.
     held: Vec<(usize, Changes)>,
     /// The keys of all `parts`, merged into one tree. It is set only while the parts are known to
     /// be consistent with each other.
@@ -85,8 +83,8 @@ impl Replica {
     /// Replaces the cached keys with freshly read `trees`, and discards the buffered watch events.
     /// `trees` must already include every change received so far.
     ///
-    /// Returns the highest index of the discarded events, which the hook must still report as
-    /// applied. An announcer may be waiting for the hook to apply its write at that index.
+    /// Returns the highest index of the discarded events. The hook must still report that index as
+    /// applied, because an announcer can be waiting to hear that its write has taken effect.
     pub(crate) fn replace(&mut self, trees: Vec<Tree>) -> Option<u64> {
         for (part, tree) in self.parts.iter_mut().zip(trees) {
             part.reached = tree.index;
@@ -113,12 +111,9 @@ impl Replica {
             Changes::V3(events) => {
                 let revision_of =
                     |event: &Event| to_index(event.kv.as_ref().map_or(0, |kv| kv.mod_revision));
-                // Drop events up to revision `part.reached`, because the tree is already current at
-                // that revision.
-                //
-                // Such events can arrive if a key was created and then deleted again. A direct
-                // query then finds the keys unchanged, and may advance `reached` before the watch
-                // has delivered the two events.
+                // Drop late events that the tree already reflects. For example, a key is created
+                // and deleted again. A query then finds the keys unchanged, and advances `reached`
+                // before the watch delivers those two events.
                 events.retain(|event| revision_of(event) > part.reached);
 
                 let due = events.partition_point(|event| revision_of(event) <= limit);
@@ -149,8 +144,7 @@ impl Replica {
     /// Takes a snapshot of the keys at store index `index`. Every watch must have delivered its
     /// events up to that index.
     ///
-    /// Returns the later changes, which were buffered to keep them out of the snapshot, and stops
-    /// buffering. Does not apply those changes.
+    /// Stops buffering, and returns the buffered changes after `index` without applying them.
     pub(crate) fn settle(&mut self, index: u64) -> Vec<(usize, Changes)> {
         for part in &mut self.parts {
             part.tree.index = index;

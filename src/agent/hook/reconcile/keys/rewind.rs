@@ -20,11 +20,10 @@ use crate::fleet::rollout::View;
 enum PastSource {
     /// The store's own history of v2 events or v3 revisions.
     Store,
-    /// The store's history, read just before the first known write to the watched keys after the
-    /// wanted index. Used if the wanted index itself is no longer in the history.
+    /// The store's history at a later index, in case the wanted index is no longer in it.
     ///
-    /// The keys probably still had the wanted values at that point. `read_past` verifies this by
-    /// comparing digests.
+    /// For example, if index 100 is wanted and the next known write to the keys is at 900, they are
+    /// read at 899. This is a guess, which `read_past` verifies by digest.
     RecentStore,
     /// The audit log that `etcdctl history` shows. It has only the changes below the key prefixes
     /// that it tracks.
@@ -49,9 +48,8 @@ pub(crate) async fn read_past(
     ] {
         let mut parts = present.clone();
         for (part, subject) in parts.iter_mut().zip(subjects) {
-            // Ignore a failure to rewind the keys to `wanted.index`, because they may not have
-            // changed since that index. If the keys are wrong, the digest comparison below rejects
-            // them.
+            // Ignore errors and timeouts, because the current values might already be the wanted
+            // ones. The digest comparison below rejects wrong values.
             let _ = timeout(
                 SETTLE_MAX,
                 rewind(client, subject, part, source, wanted.index),

@@ -30,12 +30,8 @@ pub(crate) const SETTLE_MAX: Duration = Duration::from_secs(3);
 /// The maximum number of attempts to read several keys consistently, at the same store index.
 const ATTEMPTS_MAX: usize = 8;
 
-/// The maximum number of times that `read_parts` tries to get a consistent snapshot by replaying
-/// events.
-///
-/// Each watched key is read separately, so the results may be at different store indices. A replay
-/// brings the older results up to date. If all replays fail, `read_parts` instead reads the keys
-/// twice, and accepts the results if both reads agree.
+/// How many of the `ATTEMPTS_MAX` attempts replay events to bring all keys to the same index. The
+/// remaining attempts instead read the keys twice, and check that nothing has changed.
 const REPLAYS_MAX: usize = 2;
 
 #[derive(Debug, thiserror::Error)]
@@ -103,18 +99,16 @@ pub(crate) async fn read_part(
     earlier: Option<&Tree>,
     warnings: &mut Warnings,
 ) -> Result<Tree, ReadError> {
-    // Read the keys, and note which of them this read covers (`listed`) and which the watch covers
-    // (`watched`). Missing permissions can restrict both.
-    //
-    // The two differ in v3 if the watch covers only the descendants of the hook's key, and that key
-    // is known not to exist. The read is then complete, but the watch would miss the key's
-    // creation.
+    // Missing permissions can hide some keys. `listed` says which keys this read covers, and
+    // `watched` says which keys a watch covers.
     let (mut tree, listed, watched) = if subject.api == Api::V2 {
         let (index, node, coverage) = listing::read_tree(client, subject, index).await?;
         (Tree::new(&subject.key, index, node), coverage, coverage)
     } else {
         let range = v3::read(client, subject, index).await?;
         let watched = range.coverage;
+        // The read can be complete even if the watch is not. For example, the watch covers only the
+        // keys below `/app`, and `/app` itself is known not to exist.
         let listed = if range.is_whole {
             Coverage::Whole
         } else {
@@ -138,15 +132,10 @@ pub(crate) async fn read_part(
     Ok(tree)
 }
 
-/// Turns `parts`, which were read one after another, into one consistent snapshot at the store
-/// index of the last tree. On failure, returns the watched key of the tree that could not be
-/// brought to that index.
+/// Brings all trees in `parts` up to the store index of the last one, so that they form a
+/// consistent snapshot. On failure, returns the subject whose tree could not be updated.
 ///
-/// `may_compare` selects the method:
-///
-/// - If false, replays the events that each earlier tree has missed.
-/// - If true, rereads each earlier tree, and accepts it if nothing has changed. This misses a key
-///   that existed only between the two reads, so the caller tries replays first.
+/// Replays the missed events or, if `may_compare` is set, rereads the trees and compares them.
 async fn align<'s>(
     client: &Arc<Client>,
     subjects: &'s [Subject],
@@ -166,6 +155,8 @@ async fn align<'s>(
         }
 
         let is_aligned = if may_compare {
+            // Reread the tree, and accept it if nothing has changed. This is only a fallback,
+            // because it misses a key that existed only between the two reads.
             let mut warnings = Warnings::default();
             let again = read_part(client, subject, last.index, Some(&*part), &mut warnings).await;
             again.is_ok_and(|again| {

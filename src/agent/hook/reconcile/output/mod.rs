@@ -91,9 +91,8 @@ impl WriteError {
 #[derive(Debug)]
 pub(crate) struct NewFile {
     pub(super) dest: PathBuf,
-    /// The temporary path of the new file. Dropping this field deletes the file through the
-    /// directory descriptor in `old`. This field is therefore declared before `old`, so that it is
-    /// dropped first.
+    /// The temporary path of the new file, which is deleted on drop. Keep this field above `old`,
+    /// because the deletion needs the directory descriptor in `old` to still be open.
     temporary: TempPath,
     /// The path of the old file, relative to an open directory descriptor. The descriptor keeps
     /// another user from redirecting the path by replacing the directory.
@@ -113,9 +112,8 @@ pub(crate) struct NewFile {
 /// destination's extension, because the command may depend on it. The file is removed on drop.
 pub(super) struct CheckedFile {
     pub(super) path: PathBuf,
-    /// A guard that deletes the file on drop, using a path that goes through the open descriptor in
-    /// `_directory`. Keep this field above `_directory`, so that it is dropped while that
-    /// descriptor is still open.
+    /// A guard that deletes the file on drop. Keep this field above `_directory`, because the
+    /// deletion needs that directory descriptor to still be open.
     temporary: TempPath,
     _directory: Target,
     is_copy: bool,
@@ -466,9 +464,9 @@ pub(super) fn duplicate(from: &Path, to: &Path) -> io::Result<bool> {
 
 /// Returns a temporary path beside `path`, named so that services do not load the file:
 ///
-/// - It starts with a dot, so shells, nginx, cron and sudo skip it.
+/// - It starts with the dot of `prefix`, so shells, nginx, cron and sudo skip it.
 /// - It ends with `~`, so logrotate and apt skip it.
-/// - It lacks the original extension, because Go's globs also match dotfiles.
+/// - It lacks the original extension, because in Go programs `*.conf` also matches dotfiles.
 pub(super) fn to_temporary(path: &Path, prefix: &str) -> PathBuf {
     let name = digest([path.file_name().unwrap_or_default().as_encoded_bytes()]);
     path.with_file_name(format!("{prefix}{name:.16}~"))

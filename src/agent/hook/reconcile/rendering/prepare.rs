@@ -71,11 +71,11 @@ pub(crate) struct SourceCheck {
 }
 
 impl SourceCheck {
-    /// Hashes the hook's settings and templates, and checks on request that the hook is up to date.
+    /// Hashes the hook's settings and templates, and answers a pending request from
+    /// `etcdctl rollout wait` to confirm that the hook is up to date.
     ///
-    /// `etcdctl rollout wait` sends these requests, which are numbered. `probe` is the latest
-    /// number, and `confirmed` is the last number that the hook has confirmed. The hook confirms a
-    /// new request only if its YAML file still matches the definition that is running.
+    /// `probe` is the number of the latest request, and `confirmed` is that of the last confirmed
+    /// one.
     pub(crate) fn run(plan: &StatePlan, probe: u64, confirmed: u64) -> Self {
         // Use a constant digest if the hook's definition is stored in a key. Edits to that
         // definition are already detected as key changes.
@@ -96,6 +96,7 @@ impl SourceCheck {
                 .map(|template| template.text),
         );
 
+        // Confirm a new request only if the hook file on disk still matches the running definition.
         let is_outdated = probe != confirmed && !plan.is_file_current();
         Self {
             digest: digest(texts.iter().map(String::as_bytes)),
@@ -188,10 +189,7 @@ async fn try_prepare(
     .await
 }
 
-/// Renders templates in the sandbox process, and updates the cache `plan.order_verdicts`.
-///
-/// A hook that sorts mappings by key warns if the sorting changes a template's output. Finding that
-/// out takes a second rendering, so the answers are cached between jobs.
+/// Renders templates in the sandbox process.
 async fn run_job(
     plan: &StatePlan,
     mut job: Job,
@@ -203,6 +201,8 @@ async fn run_job(
             .unwrap_or_else(PoisonError::into_inner)
     };
 
+    // `order_verdicts` records whether sorting mappings by key changes a template's output, which
+    // causes a warning. Carry it from job to job, because finding out takes a second rendering.
     job.order_verdicts.clone_from(&lock_verdicts());
     let rendering = sandbox::run(job, tree).await?;
     lock_verdicts().clone_from(&rendering.order_verdicts);

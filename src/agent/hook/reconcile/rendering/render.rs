@@ -170,8 +170,8 @@ pub(crate) fn check_templates(plan: &StatePlan) -> Result<Vec<String>, PrepareEr
 /// Returns a note for each template condition that tests the result of `get` without converting it.
 /// That is probably a mistake, because even the string "false" is truthy.
 ///
-/// Needs only the templates' text, and so is used when the hook's keys cannot be read. The hook
-/// must already have passed [`check_templates`].
+/// This is the fallback for when the hook's keys cannot be read. Call [`check_templates`] first,
+/// because this function has no recursion limit of its own.
 pub(crate) fn guess_type_mistakes(plan: &StatePlan) -> Vec<String> {
     Templates::from_plan(plan)
         .read_each(None)

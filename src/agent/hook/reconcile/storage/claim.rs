@@ -37,21 +37,21 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     claims.collect()
 }
 
-/// Sets `record.is_command_pending` if this hook was renamed while its command was pending. Without
-/// this, the renamed hook could find its files up to date, skip the command, and leave the service
-/// down. Applies only to hooks that are defined in keys.
+/// Carries a pending command over from this hook's previous name. Otherwise, a renamed hook could
+/// find its files up to date, skip the command, and leave the service down.
 ///
-/// Call this before [`claim`]. The rename is detected from the hook name in each output's lock
-/// file, and `claim` overwrites that name. For the same reason, this saves `record` at once.
+/// Call this before [`claim`], which overwrites the previous name in the lock files.
 pub(crate) fn inherit_pending_command(
     plan: &StatePlan,
     file: &RecordFile,
     record: &mut RenderRecord,
 ) -> Result<(), StateError> {
+    // Only a hook that is defined in a key inherits a command.
     if plan.hook.source.is_none() || !has_unfinished_predecessor(plan) {
         return Ok(());
     }
 
+    // Save at once, because the rename cannot be detected again after `claim` has run.
     record.is_command_pending = true;
     file.save(record).map_err(StateError::Write)
 }

@@ -46,9 +46,8 @@ impl DriftDetector {
         record: &RenderRecord,
         now: u64,
     ) -> BTreeMap<PathBuf, ForeignChange> {
-        // `had_attributes` means that the file has been seen with its configured mode and owner, so
-        // any later difference is blamed on another program. Clear the flag if the hook has since
-        // rewritten the file, because the hook's own rollback may have restored an older mode.
+        // If the hook has rewritten a file, forget that the file once had its configured mode and
+        // owner. A rollback can restore an older mode, which must not be blamed on another program.
         for (dest, had_attributes) in &mut self.seen {
             *had_attributes &= self.written.get(dest) == record.files.get(dest);
         }
@@ -155,9 +154,8 @@ pub(crate) fn correct_attributes(
             continue;
         }
 
-        // If the hook can roll back, apply the configured `mode` and `owner` only if the file's
-        // last good version had them too. A newer setting may have failed and been rolled back, and
-        // must not be reapplied here.
+        // Do not reapply a `mode` or `owner` setting that might have failed and been rolled back.
+        // That is possible if the setting differs from the file's last good version.
         if !plan.rolls_back || !FileSet::has_other_attributes(plan, file) {
             result = result.and(output::correct_attributes(
                 &file.dest, file.mode, file.owner,
@@ -195,10 +193,10 @@ fn merge(
         // the file's ctime, which may have advanced since the edit, for example through a `chmod`.
         Some(found) if found.deviation == known.deviation && !known.is_restored => Some(known),
         Some(found) => Some(found),
-        // The external edit has disappeared. That normally means that the hook has restored the
-        // file. With `drift: report`, the hook never restores content, so forget the edit instead
-        // of marking it as restored.
+        // The edit is gone, but the hook did not undo it: with `drift: report`, it leaves edited
+        // content alone. Forget the edit.
         None if leaves_edits && matches!(known.deviation, Deviation::Content(_)) => None,
+        // The edit is gone, normally because the hook has restored the file.
         None => Some(ForeignChange {
             is_restored: true,
             ..known

@@ -82,9 +82,8 @@ impl FileSet {
             .retain(|dest, _| plan.files.iter().any(|file| file.dest == *dest));
         set.complete(plan, record)?;
 
-        // Use the installed files as the last good files if they match the digests in
-        // `record.files` and the saved copy (`set`) does not. This happens if a full disk kept the
-        // copy from being updated.
+        // The saved `set` can be outdated, if a full disk kept it from being updated. Use the files
+        // on disk instead, provided that they are exactly what the hook last applied.
         if !record.is_command_pending
             && !set.has_digests(&record.files)
             && let Ok(present) = Self::capture(plan)
@@ -157,12 +156,11 @@ impl FileSet {
 
     /// Removes the files that another program has edited from this rollback set, so that a rollback
     /// preserves the edits. Applies only to a hook with `drift: report`.
-    ///
-    /// An edited file stays in the set if the hook has also changed it since the set was saved,
-    /// because the rollback must undo the hook's change.
     pub(crate) fn without_edited(mut self, plan: &StatePlan, record: &RenderRecord) -> Self {
         if plan.leaves_edits() {
             self.files.retain(|dest, good| {
+                // Keep even an edited file if the hook's last write differs from the good copy,
+                // because the rollback must undo that write.
                 let written = record.find_written(dest);
                 let was_written = written.is_some_and(|digest| good.has(digest));
                 let is_edited = match Entry::read(dest) {
@@ -197,15 +195,10 @@ impl FileSet {
         self.lineage.add_state(state);
     }
 
-    /// Discards the set of files that preceded the last good files, unless a rollback would restore
-    /// that older set.
+    /// Discards the older version of these files, unless a rollback needs it to return to `proven`.
     ///
-    /// A rollback prefers files rendered from `proven`, the version of the keys that succeeded on
-    /// all hosts. So the older set is kept only if both conditions hold:
-    ///
-    /// - It was rendered from `proven`, and the last good files were not.
-    /// - It differs from `wanted`, the files about to be applied. Restoring identical files would
-    ///   undo nothing.
+    /// `proven` is the digest of the key values that last succeeded on all hosts. `wanted` holds
+    /// the digests of the files about to be applied.
     pub(crate) fn keep_proven(&mut self, proven: Option<&str>, wanted: &BTreeMap<PathBuf, String>) {
         self.lineage.keep_proven(proven);
         if self
@@ -213,6 +206,8 @@ impl FileSet {
             .into_earlier()
             .is_none_or(|earlier| earlier.has_digests(wanted))
         {
+            // Discard an older version that is unusable or equals `wanted`. Restoring identical
+            // files would undo nothing.
             self.lineage.keep_proven(None);
         }
     }

@@ -43,14 +43,12 @@ impl Lineage {
         self.values.is_empty()
     }
 
-    /// Records that a change has succeeded on this host. `contents` holds the good files that the
-    /// change has replaced.
-    ///
-    /// Saves `contents` in `self.earlier` for a rollback, because the change may still fail on
-    /// other hosts. If `self.earlier` is already set, keeps those older files instead, because a
-    /// rollback should return to the files that last succeeded on all hosts.
+    /// Records that a change has succeeded on this host. `contents` holds the replaced files, which
+    /// a rollback needs if the change later fails on another host.
     pub(crate) fn replace_files(&mut self, contents: Contents) {
         let values = std::mem::take(&mut self.values);
+        // Do not overwrite files saved by an earlier change. A rollback must return to the version
+        // that last succeeded on all hosts, not just on this one.
         if self.earlier.is_none() && !values.is_empty() {
             self.earlier = Some(EarlierFiles { values, contents });
         }
@@ -65,11 +63,8 @@ impl Lineage {
         self.values.truncate(VERSIONS_MAX);
     }
 
-    /// Discards the older set of rendered files (`self.earlier`), unless a rollback may need it.
-    ///
-    /// `state` is the digest of the key values that last succeeded on all hosts, to which a
-    /// rollback may return. The older set is kept if it was rendered from those values and the
-    /// newer set was not.
+    /// Discards the older set of rendered files, unless it is the only copy of the version that
+    /// last succeeded on all hosts. `state` is the digest of that version's key values.
     pub(crate) fn keep_proven(&mut self, state: Option<&str>) {
         let is_proven =
             |values: &[String]| state.is_some_and(|state| values.contains(&to_values(state)));
@@ -83,9 +78,8 @@ impl Lineage {
         }
     }
 
-    /// Returns the older files that were kept for a rollback, if any, and a `Lineage` that
-    /// identifies their key values. They are needed if this host's last good files have not
-    /// succeeded on all hosts.
+    /// Returns the older files that were kept for a rollback, if any. The returned `Lineage`
+    /// identifies the key values from which they were rendered.
     pub(crate) fn into_earlier(self) -> Option<(Self, Contents)> {
         let EarlierFiles { values, contents } = self.earlier?;
         Some((

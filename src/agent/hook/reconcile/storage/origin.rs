@@ -23,8 +23,7 @@ use crate::util::user_file::excerpt;
 const FORMAT: u32 = 1;
 
 /// The maximum number of key names that `Origin` records per watched subtree. For a larger subtree,
-/// it records an evenly spaced sample. If the cluster is replaced, the hook uses the names to check
-/// whether the new cluster has its keys.
+/// it records an evenly spaced sample.
 const KEYS_MAX: usize = 1000;
 
 /// The cluster and the keys from which a hook last rendered its files.
@@ -69,11 +68,10 @@ impl Origin {
     }
 }
 
-/// Returns why the hook must pause instead of applying the keys in `tree`, or `None` if it may
+/// Returns why the hook must pause instead of applying the keys in `tree`, or `None` if it can
 /// proceed. A hook pauses if its cluster was replaced by one that lacks the hook's keys.
 ///
-/// `files` holds the files rendered from `tree`, or `None` if rendering failed. No pause is needed
-/// if they would change nothing on disk.
+/// `files` holds the files rendered from `tree`, or `None` if rendering failed.
 pub(crate) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]>) -> Option<Hold> {
     if !plan.has_templates() {
         return None;
@@ -86,6 +84,7 @@ pub(crate) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]
     }
 
     let hold = compare(Origin::load(plan).as_ref(), &record, tree)?;
+    // No pause is needed if the new files would change nothing on disk.
     let is_same = |file: &Rendered| file.is_in_place() || is_left_alone(plan, &record, file);
     let changes_nothing = files.is_some_and(|files| files.iter().all(is_same));
     (!changes_nothing && !hold.is_accepted(&plan.state)).then_some(hold)
@@ -98,25 +97,19 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         .as_deref()
         .zip(cluster)
         .is_some_and(|(known, found)| known != found);
-    // If the cluster's index is lower than the one that the hook has recorded, assume that the
-    // cluster was reinstalled. Comparing cluster ids is not enough, because etcd derives the same
-    // id from the same members.
+    // Detect a reinstalled cluster by its index having gone backwards. Its id can be unchanged,
+    // because etcd derives the id from the list of members.
     let is_rewound = record.cluster == tree.cluster && tree.index < record.index;
     if !is_another && !is_rewound {
         return None;
     }
 
     let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
+    // In these cases, assume that the new cluster was filled all at once, as from a backup.
     let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
-    // The cluster was replaced, so the hook must pause until the keys that it used before are back.
-    // Normally it waits for all of them, because announcers rewrite their keys one by one, and a
-    // load balancer must not get a partial backend list.
-    //
-    // `suffices` tests whether a single key is enough to show that the data is back. A key that
-    // exists in the new cluster is enough in two cases:
-    //
-    // - The key has no TTL or lease, so it comes from an operator instead of an announcer.
-    // - The cluster received all its keys at once, for example from a backup (`is_successor`).
+    // `suffices` tests whether one key shows that the hook's data is back. A key without a TTL or
+    // lease does, because an operator wrote it. So does any key in a cluster that was filled all at
+    // once.
     let suffices = |key: &str| tree.is_permanent(key) || is_successor && tree.find(key).is_some();
 
     let hold = Hold {
@@ -124,8 +117,8 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         ..Hold::default()
     };
     let Some(origin) = origin else {
-        // `origin` lists the keys to wait for, but releases up to 0.2.0 did not record it. Without
-        // that list, pause the hook until any watched key in the new cluster passes `suffices`.
+        // Releases up to 0.2.0 did not record which keys the hook used. Pause until any watched key
+        // shows that the data is back.
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
 
@@ -140,6 +133,8 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
             .map(String::as_str)
             .filter(|key| is_within(key, &part.root));
         if !keys.clone().any(suffices) {
+            // Wait for every key. Announcers rewrite their keys one by one, and a load balancer
+            // must not get a partial list of backends.
             missing.extend(keys.filter(|key| tree.find(key).is_none()));
         }
     }

@@ -61,9 +61,9 @@ pub(crate) struct RenderRecord {
     /// The services that the host announced before the pending change. Release 0.2.0 ignores this field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) services: Vec<LocalService>,
-    /// A digest of an interrupted change's files and settings. Set only if the hook's command had
-    /// already succeeded, so that the hook can resume the change without rerunning the command.
-    /// Release 0.2.0 ignores this field.
+    /// A digest of an interrupted change's files and settings. Set only if the command had already
+    /// succeeded, so that the change can resume without rerunning it. Release 0.2.0 ignores this
+    /// field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holding: Option<String>,
     /// The last external change to each output file. Release 0.3.0 ignores this field.
@@ -135,30 +135,24 @@ impl RenderRecord {
     }
 
     /// Updates the record to match the hook's settings, which may have been edited since the record
-    /// was saved. In particular:
-    ///
-    /// - Deletes the files saved for a rollback if rollback is now off.
-    /// - Also deletes those files if the saved record has no `format`. That means that the hook
-    ///   last ran without rollback, so the files may be stale.
-    /// - Sets `format` if the hook uses `verify`, rollback or `rollout`, and clears it otherwise.
+    /// was saved. Also deletes rollback files that are no longer of use.
     pub(crate) fn adapt(&mut self, plan: &StatePlan) -> Result<(), StateError> {
         let had_good = plan.good_path().exists();
+        // A record without `format` means that the hook last ran without rollback, so any saved
+        // files could be stale.
         if self.format.is_none() || !plan.rolls_back {
             atomic_file::remove_if_exists(&plan.good_path()).map_err(StateError::Write)?;
         }
 
-        // The state file has `format` only if the hook sets `verify`, rollback or `rollout`. So if
-        // `format` is missing, the hook used to run without `verify`. Record that as `NO_VERIFY`,
-        // so that a newly added `verify` is detected as an edit.
+        // A record without `format` means that the hook last ran without `verify`. Store
+        // `NO_VERIFY`, so that a newly added `verify` is detected as an edit.
         if self.format.is_none() && plan.is_guarded() {
             self.verified = Some(NO_VERIFY.to_owned());
         }
         self.format = plan.is_guarded().then_some(FORMAT);
 
-        // Discard the progress of an unfinished change if rollback was turned off, or if the hook
-        // no longer uses any of `verify`, rollback and `rollout`. The saved progress does not apply
-        // to the new settings. A pending command still runs, because `is_command_pending` records
-        // it separately.
+        // Discard progress that does not fit the new settings, for example because rollback was
+        // turned off. A pending command still runs, because `is_command_pending` stays set.
         if !plan.is_guarded() || had_good && !plan.rolls_back {
             self.progress = None;
         }
@@ -228,9 +222,8 @@ pub(crate) fn request_retry(directory: &Path, name: &str) -> Result<(), RetryErr
     if !record.has_rolled_back() {
         return Err(RetryError::NotRolledBack(name.to_owned()));
     }
-    // Refuse a local retry if the hook uses `rollout`, which is the case if `view.state` is set.
-    // The hook's failure has halted the rollout for all hosts, so the retry must go through the
-    // cluster.
+    // A nonempty `view.state` means that the hook uses `rollout`. Its failure has halted all hosts,
+    // so the retry must go through the cluster.
     if matches!(&record.progress, Some(Progress::Undone { view, .. }) if !view.state.is_empty()) {
         return Err(RetryError::Halted(name.to_owned()));
     }
@@ -251,12 +244,8 @@ pub(crate) struct RecordFile {
 impl RecordFile {
     /// Locks and reads the hook's state file, which records what the hook last applied.
     ///
-    /// Starts a fresh record if the file is damaged, or if the hook now watches a different `key`.
-    /// The hook then detects changes by comparing its rendered files with those on disk. After a
-    /// change of `key`, a command that has yet to run stays pending.
-    ///
-    /// A hook whose definition is stored in the cluster keeps its record if the new `key` is in the
-    /// same keyspace. It needs the previous definition from that record for a rollback.
+    /// Starts a fresh record if the file is damaged, and normally also if the hook's `key` has
+    /// changed. The hook then detects changes by comparing its rendered files with those on disk.
     ///
     /// # Errors
     ///
@@ -271,12 +260,13 @@ impl RecordFile {
         }
         let mut record: RenderRecord = serde_json::from_value(json).unwrap_or_default();
 
-        // The code below resets the record if the hook's watched key has changed. Prevent that for
-        // a hook that is defined in the cluster, because a rollback needs its previous definition
-        // (`record.hook`). A move to the other keyspace (v2 or v3) still resets the record.
+        // A hook that is defined in the cluster keeps its record when `key` changes within a
+        // keyspace. A rollback needs the previous definition, which is in `record.hook`.
         if record.hook.is_some() && record.key.starts_with("v3:") == key.starts_with("v3:") {
             record.key = key.to_owned();
         }
+        // After any other change of `key`, start afresh, but remember a command that has yet to
+        // run.
         if record.key != key {
             record = RenderRecord {
                 had_other_key: !record.has_never_passed(),

@@ -1,8 +1,7 @@
-//! Files in the state directory that record which rollouts this host's hooks have joined.
+//! Marker files (`.<digest>.rollout`) that record which rollouts this host's hooks have joined.
 //!
-//! A hook writes the file `.<digest>.rollout` before its first rollout request. That file remains
-//! when the hook is removed or edited. It tells `etcd-hooks.service` which rollout to leave, even
-//! if the service was not running during the edit.
+//! A hook writes its marker before it joins. If the hook is later removed or edited, the marker
+//! tells the hook service which rollout to leave, even if the service was down at the time.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -49,12 +48,10 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    /// Writes and locks a marker file that records that a hook has joined the rollout `group`. If
-    /// the hook is later removed or edited, the marker tells the hook service which rollout to
-    /// leave.
+    /// Records in a marker file that a hook has joined the rollout `group`, and locks that file.
     ///
-    /// The marker is placed next to the state file `state`. `directory` contains the hook's
-    /// definition.
+    /// `state` is the hook's state file, next to which the marker is written. `directory` contains
+    /// the hook's definition.
     pub(crate) fn note(state: &Path, directory: &Path, group: Group) -> Result<Self, StateError> {
         let name = digest([group.label().as_bytes(), group.hook.as_bytes()]);
         let path = state.with_file_name(format!(".{name}.{EXTENSION}"));
@@ -97,12 +94,7 @@ impl Note {
         hook.is_ok_and(|hook| !self.is_rollout_of(&hook))
     }
 
-    /// Returns whether this hook, which is defined in a key, no longer belongs to the rollout
-    /// `self.group`. That happens if the definition is removed, or is edited so that it no longer
-    /// uses this rollout.
-    ///
-    /// An edited state hook stays in the old rollout until the new definition has succeeded,
-    /// because the hosts take turns in that rollout to apply the edit.
+    /// Implements `is_obsolete` for a hook that is defined in a key instead of a file.
     fn is_obsolete_for_key_hook(&self, state: &Path) -> bool {
         let name = &self.group.hook;
         let Ok(hooks) = read_key_hooks(&self.directory, state) else {
@@ -112,6 +104,8 @@ impl Note {
             return true;
         };
 
+        // Keep an edited state hook in its old rollout until the new definition has succeeded. The
+        // hosts still use the old rollout to take turns applying the edit.
         let passed = RenderRecord::peek(&state.join(format!("{name}.rendered"))).hook;
         let passed = passed.and_then(|source| source.parse().ok());
         let is_inherited =

@@ -102,10 +102,10 @@ impl UncheckedFiles {
 
 impl Drop for UncheckedFiles {
     fn drop(&mut self) {
-        // Restore the old files. This does nothing after `commit`, which deletes the journal that
-        // lists them. If restoring fails, keep the journal and the saved old files, so that the
-        // hook's next attempt can retry and report the error.
+        // Restore the old files. After `commit`, this does nothing, because the journal is gone.
         if restore_old_files(&self.plan).is_err() {
+            // Keep the saved old files, so that the hook's next attempt can retry the restore and
+            // report the error.
             return;
         }
 
@@ -138,9 +138,10 @@ pub(crate) fn has_unchecked_files(plan: &StatePlan) -> bool {
     to_journal_path(plan).exists()
 }
 
-/// Restores the old files after new ones were installed provisionally for the hook's `check`. A
-/// journal file, `<hook>.unchecked`, lists the files to restore. Returns whether the journal
-/// existed. Safe to repeat after a crash.
+/// Restores the old files after new ones were installed provisionally for the hook's `check`. Safe
+/// to repeat after a crash.
+///
+/// Returns false if no restore was pending.
 pub(crate) fn restore_old_files(plan: &StatePlan) -> Result<bool, WriteError> {
     let path = to_journal_path(plan);
     let journal = match fs::read(&path).and_then(|bytes| Journal::parse(&bytes)) {

@@ -1,9 +1,9 @@
 //! The Jinja filters and tests that templates can use. This module does no I/O.
 //!
 //! MiniJinja's filters silently treat an undefined value as empty, and print booleans as `True` and
-//! `False`. To prevent that, they are wrapped in filters that check the input first. A wrapper
-//! needs a different name from the filter that it calls, so the `source` module rewrites templates
-//! to use the wrappers' names.
+//! `False`. This module prevents both with wrappers that check the input first.
+//!
+//! The wrappers have their own names, so the `source` module rewrites templates to call them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;

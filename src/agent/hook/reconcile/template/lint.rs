@@ -47,9 +47,8 @@ pub(crate) fn find_bare_conditions(name: &str, text: &str) -> Vec<String> {
     warnings
 }
 
-/// Finds the places where a condition tests a key's value that has not been converted by a filter
-/// such as `bool`. That is a likely mistake, because the value is a string, so even "false" is
-/// truthy. Looks inside `and`, `or`, `not` and parentheses.
+/// Returns the operands of a condition that test a key's value as a plain string, such as
+/// `get('/a')` in `x and not get('/a')`. That is a likely mistake, because even "false" is truthy.
 fn find_bare<'t>(mut tokens: &'t [&'t str], variables: &BTreeSet<&str>) -> Vec<String> {
     let mut found = Vec::new();
     while !tokens.is_empty() {

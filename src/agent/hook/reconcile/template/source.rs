@@ -118,9 +118,9 @@ enum Block {
 }
 
 impl Blocks {
-    /// Updates the stack of open `if` and `for` blocks for one Jinja statement, whose `keyword` is
-    /// at byte offset `at`. For a loop with an `else` branch, also adds tags to `insertions` that
-    /// work around a MiniJinja bug.
+    /// Tracks the open `if` and `for` blocks as the scanner passes one Jinja statement. The
+    /// statement's `keyword` is at byte offset `at`. Any code to add to the template goes into
+    /// `insertions`.
     fn visit(&mut self, keyword: &str, at: usize, insertions: &mut Insertions) {
         match (keyword, self.open.last_mut()) {
             ("if", _) => self.open.push(Block::If(self.elifs)),
@@ -135,14 +135,16 @@ impl Blocks {
                     breaks.push(at);
                 }
             }
-            // Wrap a loop's `else` body in a condition, because MiniJinja wrongly runs that body
-            // after a `break` at the first item.
+            // Work around a MiniJinja bug: a loop's `else` body runs after a `break` at the first
+            // item.
             ("else", Some(Block::For(breaks))) => {
+                // Before each `break`, set a flag if the loop is at its first item.
                 for at in breaks.drain(..) {
                     insertions.extend(
                         ["if ", BROKE, "(loop.first) %}{% endif %}{% "].map(|text| (at, text)),
                     );
                 }
+                // Skip the `else` body if that flag is set.
                 insertions.extend(
                     [" %}{% if not ", BROKE, "(false)"].map(|text| (at + keyword.len(), text)),
                 );

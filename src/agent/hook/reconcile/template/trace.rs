@@ -166,9 +166,8 @@ fn shorten_key(node: &TreeNode) -> Arc<str> {
     excerpt(key).into()
 }
 
-/// Records another use of a key's `value` that [`read`] returned earlier, and returns the value.
-/// This matters for template errors, which name the most recently used keys if the cause is
-/// unknown.
+/// Marks `value`, which [`read`] returned earlier, as the most recently read value, and returns it.
+/// An error with no known cause lists the most recently read keys.
 pub(crate) fn read_again(value: &Arc<str>) -> Arc<str> {
     TRACE.with_borrow_mut(|trace| {
         trace.clock += 1;
@@ -202,10 +201,9 @@ pub(crate) fn find_origin(value: &Value) -> Origin {
             return origin.clone();
         }
 
-        // The lookups above identify a string by its memory address, so they miss the copy that a
-        // macro or a `set` block returns. Such a copy has Jinja's `safe` flag. If a string has that
-        // flag and equals the value of the most recently read key, assume that it came from that
-        // key.
+        // A macro or a `set` block returns a copy of the string, with a new address and Jinja's
+        // `safe` flag. Recognize such a copy by comparing its text with the most recently read
+        // value.
         match trace.reads.get(&trace.latest) {
             Some(read) if value.is_safe() && read.value.trim() == text.trim() => {
                 Origin::from_key(&read.key)
@@ -226,22 +224,20 @@ pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     };
     TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
 
-    // Return `text`, because the origin was recorded under its memory address. `value` may have
-    // another address, because MiniJinja stores short strings inline.
-    //
-    // If `value` is marked `safe`, return `value` instead, to keep the mark. A safe string is never
-    // inline, so it has the same address as `text`.
     if value.is_safe() {
+        // Keep the `safe` flag. A safe string always has the same address as `text`.
         value
     } else {
+        // Use `text`, whose address was just recorded. `value` may have another address, because
+        // MiniJinja stores short strings inline.
         Value::from(text)
     }
 }
 
-/// Returns a copy of `text` that is marked as an intentional string, for the `string` filter. Type
-/// checks then do not assume that a value such as `"10"` was meant as a number. The original is not
-/// marked, so its other uses are still checked.
+/// Marks a copy of `text` as an intentional string, for the `string` filter. For example, type
+/// checks do not treat `"10" | string` as a mistyped number.
 pub(crate) fn declare_text(text: &Value, mut origin: Origin) -> Value {
+    // Copy the string, so that other uses of the original are still checked.
     let copy = match text.as_str() {
         Some(content) if text.is_safe() => Value::from_safe_string(content.to_owned()),
         Some(content) => Value::from(content),
@@ -294,11 +290,7 @@ pub(crate) fn describe() -> Option<String> {
     (!keys.is_empty()).then(|| format!("last read: {}", keys.join(", ")))
 }
 
-/// Guesses which key `text` came from, so that a message can name that key. `reads` holds the keys
-/// that the template has read. In order of preference, returns:
-///
-/// 1. The first key whose value contains `text`, literally or JSON-encoded.
-/// 2. The first key whose value contains a control character and is a substring of `text`.
+/// Guesses which key in `reads` is the source of `text`, so that a message can name that key.
 fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
     /// The maximum number of key values that are tested for being a substring of `text`. It bounds
     /// the work if `text` is long.
@@ -308,10 +300,12 @@ fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
         return None;
     }
 
+    // Prefer a value that contains `text`, literally or JSON-encoded.
     let json = serde_json::to_string(text).ok()?;
     let whole = reads
         .iter()
         .find(|read| read.value.contains(text) || read.value.contains(&json));
+    // Otherwise, look for a value that brought a control character into `text`.
     let parts = reads
         .iter()
         .filter(|read| find_control(&read.value).is_some());
@@ -324,18 +318,17 @@ fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
         .copied()
 }
 
-/// Formats a key for an error message. A template may have built the key's name from a secret
-/// value, so parts of the name may be replaced with `...`.
-///
-/// A path component is shown if it exists in `tree` or appears in the template's source. If the
-/// template has not read any value yet, all components are shown.
+/// Formats a key for an error message, replacing possibly secret path components with `...`. A
+/// template may have built the key's name from another key's value, such as a password.
 pub(crate) fn show_key(tree: &Tree, key: &str) -> String {
     TRACE.with_borrow_mut(|trace| {
         let key = excerpt(key);
         let mut end = 0;
         let names = key.split('/').map(|name| {
             end += name.len() + 1;
+            // A name is not secret if it appears in the template's source or in an existing key.
             let is_known = trace.template.contains(name) || tree.find(&key[..end - 1]).is_some();
+            // If no value has been read yet, the name cannot have come from one.
             if is_known || trace.reads.is_empty() {
                 name
             } else {

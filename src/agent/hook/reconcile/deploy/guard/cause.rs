@@ -25,9 +25,8 @@ const STEPS_WITH_JOURNAL: [&str; 5] = [
 
 /// The context that is needed to report why a hook failed.
 pub(super) struct CauseContext {
-    /// The Unix time, in seconds, from which systemd journal lines are included in a failure
-    /// report. It is when the last change began, or when the hook started if there was no change
-    /// yet.
+    /// The Unix time, in seconds, from which a failure report quotes the systemd journal. It is set
+    /// when the hook starts, and again when a change begins.
     pub(super) since: u64,
     /// The version of the keys that was last applied successfully.
     pub(super) passed: Option<View>,
@@ -74,8 +73,8 @@ impl Guard {
         failure
     }
 
-    /// Records a failure in the hook's status if the cluster reports that a service on this host
-    /// went down after the host's turn had succeeded. Attaches lines from the systemd journal.
+    /// Records a failure in the hook's status if a service went down after this host's successful
+    /// turn. The hook learns of the outage from the cluster, and records it only once.
     pub(super) async fn report_lost_service(&mut self) {
         let queue_status = self.machine.queue_status();
         let is_lost =

@@ -30,18 +30,15 @@ impl EditedVerify {
     /// Detects at startup whether the `verify` command was edited since it last passed, and so
     /// needs a test run. Returns `None` if no test run is needed.
     pub(super) fn detect(plan: &StatePlan, record: &mut RenderRecord) -> Option<Self> {
-        // No separate test run of `verify` is needed in these cases:
-        //
-        // - The hook sets none of `verify`, `on-failure: rollback` and `rollout`.
-        // - The hook is defined in a key. Such a hook tests an edited `verify` during its turn.
+        // A hook that is not guarded has no `verify`. A hook that is defined in a key (`source`)
+        // tests an edited `verify` during its turn instead.
         if !plan.is_guarded() || plan.hook.source.is_some() {
             record.verified = None;
             return None;
         }
 
-        // Detect an edit by comparing the digest of `verify` with the recorded digest. Releases
-        // older than 0.4.0 recorded no digest. Treat a missing digest as unchanged, so that an
-        // upgrade alone does not run `verify`.
+        // Releases older than 0.4.0 recorded no digest. Treat a missing digest as unchanged, so
+        // that an upgrade alone does not run `verify`.
         let present = digest_verify(plan);
         let is_edited = record
             .verified
@@ -64,9 +61,10 @@ impl Guard {
     /// Returns when to test an edited `verify` command against the running service. The test keeps
     /// a mistake in the command from being blamed on the next key change.
     ///
-    /// Returns `None` if there is no edit to test, or the hook is paused. Also returns `None` while
-    /// a change is pending, because `verify` might fail until the new files are installed.
+    /// Returns `None` if there is no edit, or it cannot be tested now.
     pub(super) fn find_verify_due(&self) -> Option<Instant> {
+        // Wait while the hook is paused or a change is pending. The edited `verify` might pass only
+        // with the new files.
         if !self.machine.is_current() || self.is_held {
             return None;
         }

@@ -56,16 +56,12 @@ impl Guard {
     }
 
     fn is_idle_until(&self, until: Option<Instant>) -> bool {
-        // An idle hook can replace its periodic reports to the cluster with one long poll. Allow
-        // that only if the hook connects through the local daemon, which ends the poll if the
-        // polled member fails. A direct poll could hang.
+        // Replace the periodic reports with a long poll only if the hook uses the local daemon,
+        // which ends the poll if the polled member fails. A direct poll could hang.
         let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
 
-        // Keep sending periodic reports if the hook may miss key changes, because each report makes
-        // a member check whether the hook's copy of the keys may be incomplete or stale.
-        //
-        // A hook may miss changes if it lacks permission to watch its keys (`Gap::Stale`), or to
-        // read the keys below them (`Gap::Below`).
+        // Keep the periodic reports if missing permissions could hide key changes from the hook.
+        // Each report makes a member check the hook's copy of the keys.
         let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
         let reads_all = matches!(gap, None | Some(Gap::Key));
 
@@ -85,9 +81,8 @@ impl Guard {
             return Wakeup::Due;
         };
 
-        // Clear the `proven` field before sending the status, because the status goes in the
-        // request's URL, where a proxy could log it. The field is a digest of key values, and those
-        // values may be secret.
+        // Omit `proven`, a digest of possibly secret values. The status is sent in the URL, which a
+        // proxy could log.
         let known = QueueStatus {
             proven: None,
             ..known.clone()

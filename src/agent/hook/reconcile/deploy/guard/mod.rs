@@ -36,17 +36,15 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::rollout::{Action, Machine, Outcome, Progress, Status, Target};
 use crate::fleet::rollout::{RolloutStep, View};
 
-/// The polling interval while a hook postpones its request for a turn because of a cluster outage
-/// (`is_stale`). The hook waits until it has rendered its files again, because a restore from
-/// backup may have changed the keys.
+/// How often a hook checks whether it can ask for a turn again after a cluster outage. It must
+/// first render its files anew, because a restore from backup may have changed the keys.
 const STALE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between two attempts to save the last good files.
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
 
-/// The polling interval for `is_stranded`, which checks whether a change that a restart has
-/// interrupted must be abandoned. That happens if the key that defines the hook no longer holds a
-/// usable definition.
+/// How often a restarted hook checks whether it must abandon its interrupted change. It must if its
+/// definition in the cluster has become unusable.
 const STRANDED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that installs a hook's rendered files, runs its commands, and rolls back after a failure.
@@ -64,9 +62,8 @@ pub(crate) struct Guard {
     cause: CauseContext,
     edited_verify: Option<EditedVerify>,
     targets: watch::Receiver<Option<Prepared>>,
-    /// The channel that forwards the cluster's requests to reread the hook file and keys to the
-    /// hook's render loop. It holds the ID of the latest request, and notifies the loop only when
-    /// that ID changes.
+    /// Tells the render loop to reread the hook file and keys when the cluster asks for that. The
+    /// value is the ID of the cluster's latest request.
     probe: watch::Sender<u64>,
     /// Whether an output file was missing when the hook started, and the hook's command has not run
     /// since.
@@ -280,13 +277,7 @@ impl Guard {
             && is_saved()
     }
 
-    /// Stores the newly rendered files, `latest`, as the files to apply next (`self.prepared`).
-    /// There are two exceptions:
-    ///
-    /// - A halted rollout has already postponed files with the same key values and contents.
-    ///   `latest` then replaces `turn.deferred`, and is postponed too.
-    /// - The cluster was replaced by one that lacks the hook's keys (`latest.hold`). `latest` is
-    ///   then discarded, and the hook pauses.
+    /// Takes the newly rendered files `latest`, which normally become the next files to apply.
     fn accept(&mut self, latest: Prepared) {
         if self.turn.sources.is_outdated != latest.sources.is_outdated {
             self.machine.repeat(Instant::now());
@@ -296,8 +287,11 @@ impl Guard {
 
         let deferred = self.turn.deferred.take();
         if deferred.is_some_and(|old| old.state == latest.state && old.digest == latest.digest) {
+            // A halted rollout has already postponed identical files, so postpone these too.
             self.turn.deferred = Some(latest);
         } else {
+            // Apply nothing while `is_held`: the cluster was replaced by one that lacks the hook's
+            // keys.
             self.prepared = (!self.is_held).then_some(latest);
         }
     }
@@ -305,8 +299,8 @@ impl Guard {
     /// Returns whether the latest files were rendered before a cluster outage, and so must not be
     /// applied.
     ///
-    /// The files may contain bad values that a rollout halt was blocking. If the cluster was
-    /// restored from a backup during the outage, that halt may be gone.
+    /// The cluster could have been restored from a backup meanwhile. If the files have bad values,
+    /// the halt that was blocking them could then be gone.
     fn is_stale(&self, feed: &FeedState) -> bool {
         let latest = self.turn.deferred.as_ref().or(self.prepared.as_ref());
         feed.outage.is_some() || latest.is_some_and(|prepared| prepared.index < feed.start)
@@ -395,9 +389,9 @@ impl Guard {
         let digest = prepared.digest.clone();
         let index = prepared.index;
 
-        // Record when this attempt begins, because a failure report quotes the systemd journal from
-        // that time on. On a retry, keep the first attempt's time: systemd may refuse to start the
-        // service again, and then only the first attempt's lines show the cause.
+        // A failure report quotes the systemd journal from `since` on. Keep the first attempt's
+        // time on a retry, because the retry's lines may only say that systemd refused another
+        // start.
         if !self.attempt.record.is_command_pending {
             self.cause.since = status::now();
         }

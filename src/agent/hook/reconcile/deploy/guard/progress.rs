@@ -17,9 +17,8 @@ impl Guard {
             None => record.has_never_passed(),
         };
 
-        // After a hook's commands are edited, they first run at the next key change. A failure then
-        // may be caused by the edit rather than by the keys. So keep reporting the hook as edited
-        // until the new commands have succeeded.
+        // Report the hook as edited until its new commands have succeeded. They first run at the
+        // next key change, so a failure of that change could be the edit's fault.
         let has_untried_commands = record
             .commands
             .as_ref()
@@ -131,14 +130,11 @@ impl Guard {
     }
 
     /// Returns the index of the keys that the hook last applied, according to its state file.
-    /// Returns `None` if that index cannot be trusted:
-    ///
-    /// - It comes from another cluster.
-    /// - It is higher than the index of the current keys, as can happen after a restore.
-    /// - It cannot be compared with the current keys, because `self.prepared` is `None`.
+    /// Returns `None` unless that index is known to be valid in the current cluster.
     fn find_saved_index(&self) -> Option<u64> {
         let record = &self.attempt.record;
         let is_same_cluster = record.cluster == self.attempt.client.cluster_id();
+        // After a restore from backup, the saved index can be ahead of the current keys.
         let is_past = record.index <= self.prepared.as_ref()?.index;
         (is_same_cluster && is_past).then_some(record.index)
     }

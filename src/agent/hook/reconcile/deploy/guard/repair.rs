@@ -39,9 +39,7 @@ impl Guard {
 
     /// Restores output files that have disappeared, for example from `/run` after a reboot.
     ///
-    /// The hook's command must then run again. This function runs it only if the service is already
-    /// down and the host is not drained. In any other case, the command waits for a rollout turn,
-    /// because it may disrupt the service.
+    /// The hook's command must then run again, which normally waits for a rollout turn.
     async fn recover_lost_files(&mut self) -> Result<(), ApplyError> {
         let is_restored = match self.prepared.clone() {
             Some(prepared) if !self.attempt.plan.rolls_back => {
@@ -63,6 +61,8 @@ impl Guard {
             None => was_lost_at_start && !self.has_announced_service().await,
         };
 
+        // The command cannot disrupt a service that is already down, so run it without a turn,
+        // unless the host is drained.
         if is_down && !self.machine.is_drained() {
             self.begin();
             let result = self.attempt.restart(&self.to_terms()).await;
@@ -91,12 +91,11 @@ impl Guard {
             return;
         }
 
+        // A hook in a rollout only rewrites the files (`restore`). Running its command too would
+        // need a turn, and a halted rollout grants none.
         if self.registration.is_none() {
             self.machine.repair_rollback();
         } else if let Err(error) = self.attempt.restore().await {
-            // The hook is in a rollout, so `restore` above only rewrites the files, without running
-            // the hook's command. Running the command would need a turn, and a halted rollout
-            // grants none.
             self.print(&format!("warning: {error}"));
         }
     }

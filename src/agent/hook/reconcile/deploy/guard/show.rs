@@ -9,9 +9,8 @@ use crate::fleet::rollout::{ListedBlocker, Obstacle};
 impl Guard {
     /// Publishes the hook's status, and logs it if it has changed.
     ///
-    /// `is_asking` is true if the state machine's next action is `Send` or `Wait`. If the hook
-    /// takes part in a rollout and has a change pending, its status then reads "asking the
-    /// cluster".
+    /// `is_asking` means that the hook is about to send a request or to wait. A pending change in a
+    /// rollout is then shown as "asking the cluster".
     pub(super) fn show(&mut self, is_asking: bool) {
         let now = match (self.machine.status(), self.find_verify_failure()) {
             (Status::UpToDate, Some(reason)) => Status::Failed(reason.clone()),
@@ -94,13 +93,13 @@ impl Guard {
         });
     }
 
-    /// Returns the cluster's explanation of why this host must wait for its turn, if it has sent
-    /// one. Clusters below version 6 send none. Returns `None` during a halt, which the hook
-    /// explains itself.
+    /// Returns the cluster's explanation of why this host must wait for its turn, if any. Clusters
+    /// below version 6 send no explanation.
     fn find_blocker(&self, status: &Status) -> Option<&ListedBlocker> {
         let Status::Waiting(obstacle) = status else {
             return None;
         };
+        // The hook builds its own message for a halt.
         if matches!(obstacle, Obstacle::Halted { .. }) {
             return None;
         }

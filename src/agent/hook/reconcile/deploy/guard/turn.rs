@@ -73,20 +73,19 @@ pub(super) struct TurnContext {
     /// `None` if unknown. The hook runs `verify` before a change only if one of the host's services
     /// is down.
     was_failing: Option<bool>,
-    /// The files rendered from the latest keys, which cannot be applied yet because their rollout
-    /// is halted. Set only on a newly joined host, which applies the last good version of the keys
-    /// in the meantime.
+    /// The files rendered from the latest keys, put aside because their rollout is halted. Set only
+    /// while a new host falls back to the last good keys.
     pub(super) deferred: Option<Prepared>,
-    /// Whether this new host was unable to use the last good version of the keys in place of the
-    /// halted version. Either the good version could not be read, or it contains a different
-    /// definition of this hook. `explain_wait` mentions this in its message.
+    /// Whether this host joined a halted rollout, and could not fall back to the last good keys.
+    /// Those keys were unreadable, or define this hook differently.
     pub(super) lacks_last_good: bool,
 }
 
 impl TurnContext {
-    /// Creates the context. For a hook with `rollout`, computes the digest of its settings and
-    /// templates now, because a failure report needs that digest even if no file has been rendered
-    /// yet.
+    /// Creates the context for a hook that is starting.
+    ///
+    /// If the hook has `rollout`, hashes its settings and templates at once. A failure report needs
+    /// that digest, even before the first rendering.
     pub(super) fn new(plan: &StatePlan) -> Self {
         Self {
             sources: plan
@@ -174,10 +173,11 @@ impl Guard {
             }
         }
 
-        // If some service on this host is already down, test whether this hook's own service is
-        // failing. The result keeps the leader from blaming the change for an existing fault. Skip
-        // the test on a retry, because the first attempt may have broken the service.
+        // On a retry, keep the earlier `was_failing`, because the first attempt may have broken the
+        // service.
         if !self.attempt.record.is_command_pending {
+            // If the host is already degraded, test this hook's service before the change. The
+            // leader can then avoid blaming the change for an existing fault.
             self.turn.was_failing = if terms.granted.is_degraded {
                 self.attempt.probe_service().await.map(|passes| !passes)
             } else {
@@ -253,10 +253,8 @@ impl Guard {
             .any(|service| service.is_affected(names, &report.items.services))
     }
 
-    /// Returns whether it is time to call `probe_liveness`, which checks whether the service is
-    /// already running. Only a hook that has never succeeded needs that check. Its first run
-    /// normally skips the rollout queue, but must wait for a turn if it could disrupt a running
-    /// service.
+    /// Returns whether it is time to check if the service is already running. This matters only for
+    /// a hook that has never succeeded: its first run needs a turn if it could disrupt the service.
     pub(super) fn needs_liveness_probe(&self) -> bool {
         self.attempt.record.has_never_passed()
             && !self.attempt.record.is_command_pending
@@ -268,16 +266,13 @@ impl Guard {
     }
 
     /// Checks whether the hook's service is already running, and records the result in
-    /// `turn.liveness`. A hook's first run normally skips the rollout queue, but must wait for a
-    /// turn if it could disrupt a running service.
-    ///
-    /// Skips the check below cluster version 5 (`has_shared_queue` is false), where a first run
-    /// never needs a turn.
+    /// `turn.liveness`. If the service is down, the hook's first run normally needs no turn.
     pub(super) async fn probe_liveness(&mut self) {
         let attempt = &self.attempt;
         let has_shared_queue = self.machine.queue_status().is_some()
             || !matches!(timeout(REQUEST_TIMEOUT, attempt.client.fetch_own_records()).await, Ok(Ok(records)) if !records.has_shared_queue);
 
+        // Below cluster version 5 there is no shared queue, and a first run never needs a turn.
         if has_shared_queue {
             let passes = attempt.probe_service().await;
             if passes == Some(true) || self.has_announced_service().await {
@@ -297,8 +292,8 @@ impl Guard {
     /// Waits until this host's status in the rollout queue changes, and returns the new status.
     /// Returns `None` if the watch fails.
     ///
-    /// The caller needs its own timer, because this function never returns if the cluster has not
-    /// yet sent a status to compare with. Below cluster version 5, the cluster never sends one.
+    /// Never returns if no status is known yet, as is always the case below cluster version 5. The
+    /// caller therefore needs its own timer.
     pub(super) async fn watch_turn(&self) -> Option<QueueStatus> {
         let Some((registration, known)) =
             self.registration.as_ref().zip(self.machine.queue_status())
@@ -437,10 +432,10 @@ impl Guard {
     async fn fall_back(&mut self) {
         self.turn.lacks_last_good = false;
         if let Some(present) = self.turn.deferred.take() {
+            // The hook has already fallen back, but the halt blocks the last good values too.
+            // Return to the current values.
             self.prepared = Some(present);
-            // An earlier call has already fallen back to the last good values, but the halt blocks
-            // those too. Return to the current values (`present`), and pause to avoid switching
-            // between the two in a busy loop.
+            // Pause, so that the hook does not switch between the two versions in a busy loop.
             tokio::time::sleep(WATCH_PAUSE).await;
             return self.observe().await;
         }

@@ -73,8 +73,8 @@ pub(crate) struct TreeNode {
     /// The raw value of a v3 key. Set only if the value is not valid UTF-8.
     pub(crate) binary: Option<Bytes>,
     pub(crate) is_dir: bool,
-    /// Whether the node may be temporary. That is so if it has a TTL or a lease. It is also assumed
-    /// if the hook has lost permission to read the key, and only keeps the last known value.
+    /// Whether the node could expire, because it has a TTL or a lease. Also true if this is
+    /// unknown, because the hook has lost permission to read the key.
     is_transient: bool,
     is_relative: bool,
     /// The Base64 encoding of the value, cached when a template first needs it.
@@ -235,9 +235,9 @@ impl Tree {
         self.is_oxetcd = client.is_at_oxetcd();
     }
 
-    /// Returns the key names by which a hook can tell whether a replacement cluster has its data.
-    /// These are the keys that have values or, if there are none, the directories other than
-    /// `self.root`.
+    /// Lists the keys that have values. If there are none, lists the directories below the root.
+    ///
+    /// A hook uses this list to check whether a replacement cluster has its data.
     pub(crate) fn list_keys(&self) -> Vec<&str> {
         let has_values = self.nodes.values().any(|node| node.has_value());
         let nodes = self.nodes.values();
@@ -368,9 +368,8 @@ impl Tree {
             warnings.add(node.describe_binary());
         }
 
-        // Store or remove the node, and then update its ancestors, because a v3 key counts as a
-        // directory only while it has children. Stop at the first ancestor whose `is_dir` does not
-        // change.
+        // Store or remove the node, and then walk up through its ancestors. Each of them is a
+        // directory only while it has children.
         loop {
             let key = Arc::clone(&node.key);
             let exists = node.has_value() || node.is_dir;
@@ -388,6 +387,7 @@ impl Tree {
             };
             node = self.find_or_new(&key[..end.max(1)]);
             let is_dir = exists || self.children(&node.key).next().is_some();
+            // If this ancestor is unchanged, so are the ones above it.
             if std::mem::replace(&mut node.is_dir, is_dir) == is_dir {
                 return;
             }

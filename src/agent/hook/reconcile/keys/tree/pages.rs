@@ -1,5 +1,5 @@
-//! Splits a key tree into pages, so that the child process that renders templates fetches from its
-//! parent only the pages that it reads.
+//! Splits a key tree into pages. Templates are rendered in a child process, which fetches only the
+//! pages that it needs from its parent.
 //!
 //! Parent and child run the same executable, so the encoding needs neither a version nor
 //! validation.

@@ -111,12 +111,11 @@ impl<'a> Call<'a, '_, '_> {
     }
 }
 
-/// Returns whether a string's "safe" flag has its usual Jinja meaning, that the string is HTML
-/// markup. This is the case in Ansible templates that read no keys or environment variables.
+/// Returns whether MiniJinja's "safe" flag on a string means "is HTML markup", as usual in Jinja.
+/// That is so only in Ansible templates that read no keys or environment variables.
 ///
-/// In other templates, the flag means that the string may contain line breaks. Printing an
-/// unflagged string with a line break is an error there, so that a key's value cannot inject lines
-/// into a file.
+/// All other templates reuse the flag to mean "is allowed to contain line breaks", so that a key's
+/// value cannot inject lines into a file.
 pub(super) fn is_markup_mode(state: &State) -> bool {
     *state.auto_escape() == AutoEscape::None
 }

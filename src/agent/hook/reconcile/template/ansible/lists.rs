@@ -76,11 +76,11 @@ fn combine_sets(call: &Call, operation: fn(&Set, &Set) -> Set) -> Result<Value, 
     Ok(operation(&left, &right).into_iter().collect())
 }
 
-/// Returns the collection in `seen` that equals `item`. If there is none, adds `item` to `seen` and
-/// returns it. Scalars are returned unchanged.
+/// Deduplicates lists and mappings: returns the equal one in `seen`, or else adds `item` to `seen`
+/// and returns it.
 ///
-/// Set operations need equal values to have equal hashes, but MiniJinja's hash of a mapping depends
-/// on its key order. Using one representative for all equal collections solves that.
+/// Call this before putting a value in a hash set. MiniJinja's hash depends on key order, so
+/// `{a: 1, b: 2}` and `{b: 2, a: 1}` would count as two items.
 fn intern(item: Value, seen: &mut Vec<Value>) -> Value {
     if !python::is_collection(&item) {
         return item;

@@ -149,9 +149,8 @@ fn sort(call: &mut Call) -> Result<Value, Error> {
     Ok(pairs.into_iter().map(|(_, pair)| pair).collect())
 }
 
-/// Recursively sorts mappings by key, as Jinja's `tojson` and `pprint` do. Affects only mappings
-/// that are template literals or come from parsed documents, and not objects such as the entries
-/// that `ls()` returns.
+/// Recursively sorts mappings by key, as Jinja's `tojson` and `pprint` do. Other map-like objects,
+/// such as the entries that `ls()` returns, stay as they are.
 ///
 /// The recursion has no limit, so the caller must check the nesting depth of `value`.
 pub(crate) fn sort_keys(value: &Value) -> Value {

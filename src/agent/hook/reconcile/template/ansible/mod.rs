@@ -124,9 +124,8 @@ fn add_tests(engine: &mut Environment<'static>, prefix: &str, table: Table) {
         let test = move |state: &mut State, operands: Rest<ValueOrKwargs>| {
             let operands = operands.into_values();
 
-            // Make the `string` test false for an undefined operand, as in `(x if false) is
-            // string`. Check before calling `invoke`, which replaces that undefined value with an
-            // empty string.
+            // `(x if false) is string` must be false, because its operand is undefined. Check now,
+            // before `invoke` replaces that operand with an empty string.
             let is_absent = name == "string" && operands.iter().any(Value::is_undefined);
             let result = invoke(state, name, function, operands)?;
             python::require_defined(result).map(|result| result.is_true() && !is_absent)
@@ -137,9 +136,6 @@ fn add_tests(engine: &mut Environment<'static>, prefix: &str, table: Table) {
 
 /// Calls the filter or test `function`. The first of `operands` is its input, and the rest are its
 /// arguments.
-///
-/// As in Ansible, only a few functions, such as `default`, accept an undefined operand. For the
-/// others, the result is undefined in strict mode, and an error in other modes.
 fn invoke(
     state: &mut State,
     name: &str,
@@ -147,6 +143,7 @@ fn invoke(
     mut operands: Vec<Value>,
 ) -> Result<Value, Error> {
     for (index, operand) in operands.iter_mut().enumerate() {
+        // As in Ansible, only these functions accept an undefined operand.
         let accepts_undefined = matches!(
             (name, index),
             ("d" | "default" | "mandatory" | "type_debug", _) | ("ternary", 1..)
@@ -156,13 +153,12 @@ fn invoke(
             Ok(()) if operand.is_undefined() => *operand = Value::from(""),
             Ok(()) => {}
             Err(_) if accepts_undefined => {}
-            // In strict mode, return the undefined operand as the filter's result, so that `port |
-            // int | default(80)` works. This hides no mistake, because a strict `if` fails on an
-            // undefined value. In other modes, `if` would silently treat the value as false, so the
-            // filter itself must fail.
+            // Pass the undefined value on, so that `port | int | default(80)` works. Strict mode
+            // still catches the mistake later, if the value reaches an `if` without a default.
             Err(_) if state.undefined_behavior() == UndefinedBehavior::Strict => {
                 return Ok(operand.clone());
             }
+            // In other modes, a later `if` would silently treat the value as false, so fail now.
             Err(error) => return Err(error),
         }
     }

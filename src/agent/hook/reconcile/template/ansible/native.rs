@@ -62,13 +62,11 @@ fn to_bool(value: &Value) -> Result<bool, Error> {
 }
 
 /// Quotes a value as one shell word.
-///
-/// A key's value that contains a line break still needs `| safe` to be printed. Quoting does not
-/// make it harmless: in a crontab or a systemd unit, a line break starts a new line even inside
-/// quotes.
 fn quote(state: &mut State, value: &Value) -> Result<Value, Error> {
     let text = as_text(state, value)?.to_string();
     let quoted = quote_for_shell(&text);
+    // A key's value with a line break still needs `| safe` to be printed. In a crontab or a systemd
+    // unit, a line break starts a new line even inside quotes.
     let is_safe = value.is_safe() && quoted != text;
     Ok(if is_safe {
         Value::from_safe_string(quoted)

@@ -28,11 +28,10 @@ const MAPPING_METHODS: [&str; 9] = [
     "values",
 ];
 
-/// The Python methods of strings and lists for which `get_field` fails if a template names them
-/// without a call.
+/// The Python string methods that are an error to name without calling them.
 ///
-/// Ansible templates use tests such as `value.split is defined` to detect a type. In MiniJinja that
-/// test would silently be false.
+/// Ansible templates detect a string with tests such as `value.split is defined`. Without the
+/// error, that test would silently be false in MiniJinja.
 const TEXT_METHODS: [&str; 9] = [
     "count",
     "format",
@@ -44,14 +43,13 @@ const TEXT_METHODS: [&str; 9] = [
     "title",
     "upper",
 ];
+/// Like `TEXT_METHODS`, but for lists.
 const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
 
 /// Registers the internal filters that [`translate`] inserts into templates.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    // Disable the `OPERAND` filter, which normally converts the operands of `~` to strings. It can
-    // convert too early, because a filter binds tighter than `*`: in `a * b ~ c`, a boolean `b`
-    // would become a string before the multiplication. With Ansible's syntax, `__text` does the
-    // conversion instead.
+    // Make `OPERAND` a no-op, and let `__text` convert the operands of `~` to strings instead.
+    // `OPERAND` runs too early: in `a * b ~ c`, it would convert a boolean `b` before the `*`.
     engine.add_filter(OPERAND, |value: Value| value);
     engine.add_filter("__text", to_operand);
     engine.add_filter("__received", receive_argument);
@@ -95,12 +93,8 @@ pub(crate) fn translate(instruction: Instruction<'_>) -> Vec<Instruction<'_>> {
         }
         I::PushLoop(_) => vec![step("__iterable", 1), instruction],
 
-        // Before `+`, insert the `__summands` filter, which rejects operands that Ansible and
-        // MiniJinja would add differently.
-        //
-        // A filter can return only one value, so `__summands` returns both operands as a list.
-        // `UnpackList` pushes them back on the stack in reverse order, so the filter reverses the
-        // list in advance.
+        // `__summands` rejects operands that Ansible and MiniJinja would add differently. It
+        // returns both operands as one value, and `UnpackList` puts them back on the stack.
         I::Add => vec![
             step("__summands", 2),
             I::UnpackList(2),
@@ -155,12 +149,8 @@ struct UndefinedArgument(Value);
 
 impl Object for UndefinedArgument {}
 
-/// Prepares a call's arguments as Ansible does. List and mapping literals are passed as copies. An
-/// undefined argument to a macro is wrapped, so that MiniJinja does not replace it with the
-/// parameter's default.
-///
-/// `operands` holds the arguments, followed by the callee. The result is in reverse order, for
-/// MiniJinja's `UnpackList` instruction.
+/// Prepares a call's arguments as Ansible does. `operands` holds the arguments, followed by the
+/// callee.
 fn pass_arguments(operands: Rest<ValueOrKwargs>) -> Result<Value, Error> {
     let mut arguments = operands.into_values();
     let is_macro = arguments
@@ -168,8 +158,10 @@ fn pass_arguments(operands: Rest<ValueOrKwargs>) -> Result<Value, Error> {
         .is_some_and(|callee| output::is_macro(&callee));
     let pass = |argument: Value| {
         if is_macro && argument.is_undefined() {
+            // Wrap the value, so that MiniJinja does not substitute the parameter's default.
             return Value::from_object(UndefinedArgument(argument));
         }
+        // Pass list and mapping literals as copies.
         to_mutable(&argument)
     };
 
@@ -180,6 +172,7 @@ fn pass_arguments(operands: Rest<ValueOrKwargs>) -> Result<Value, Error> {
             .collect::<Kwargs>()
             .into();
     }
+    // Reverse the arguments, because the following `UnpackList` instruction reverses them again.
     Ok(arguments.into_iter().rev().map(pass).collect())
 }
 
@@ -227,13 +220,9 @@ fn require_iterable(value: Value) -> Result<Value, Error> {
     Ok(value)
 }
 
-/// Checks that `+` gives the same result as in Ansible. If only one operand is marked as safe,
-/// Ansible HTML-escapes the other operand, but MiniJinja does not. Fails if that escaping would
-/// alter the operand.
-///
-/// Returns the operands in reverse order, because the `UnpackList` instruction that puts them back
-/// on the stack reverses them again.
+/// Returns the operands of `+`, or fails if Ansible and MiniJinja would add them differently.
 fn prepare_summands(state: &State, left: Value, right: Value) -> Result<Value, Error> {
+    // If only one operand is marked as safe, Ansible HTML-escapes the other. MiniJinja does not.
     let has_markup = is_markup_mode(state) && (left.is_safe() || right.is_safe());
     let prepare = |summand: Value| match summand.as_str() {
         Some(text) if has_markup && !summand.is_safe() && escape_html(text) != text => {
@@ -243,6 +232,7 @@ fn prepare_summands(state: &State, left: Value, right: Value) -> Result<Value, E
         }
         _ => python::require_defined(summand),
     };
+    // Reverse the operands, because the following `UnpackList` instruction reverses them again.
     Ok(to_tuple([prepare(right)?, prepare(left)?]))
 }
 
@@ -266,10 +256,10 @@ fn remainder(left: &Value, right: Value) -> Result<Value, Error> {
 }
 
 fn prepare_comparison(left: Value, right: Value) -> Result<Value, Error> {
-    // Compare by Python's rules, because MiniJinja orders booleans differently. MiniJinja still
-    // applies the template's operator afterwards, so replace its operands with `order` (-1, 0 or 1)
-    // and 0. For example, `left < right` becomes `order < 0`.
+    // Compare by Python's rules, because MiniJinja orders booleans differently.
     let order = python::compare(&left, &right)?;
+    // Replace the operands, so that `left < right` runs as `order < 0`, where `order` is -1, 0 or
+    // 1. They are listed backwards, because the following `UnpackList` instruction reverses them.
     Ok(to_tuple([Value::from(0), Value::from(order as i8)]))
 }
 

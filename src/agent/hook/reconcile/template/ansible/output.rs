@@ -10,9 +10,8 @@ use super::mutable::has_written_order;
 use super::python::{self, is_list, is_mapping, is_omitted};
 use crate::agent::hook::reconcile::template::text::{check_defined, check_depth};
 
-/// A summary of what a template, macro or block has printed so far, used to determine the type of
-/// its result. As in Ansible, output that consists of one non-string value, such as a list, keeps
-/// its type instead of becoming a string.
+/// What a template, macro or block has printed so far, which decides the type of its result. As in
+/// Ansible, a macro that prints only a list returns that list instead of a string.
 #[derive(Default)]
 enum Printed {
     #[default]
@@ -130,11 +129,8 @@ pub(super) fn end_capture(state: &mut State, text: Value) -> Value {
     }
 }
 
-/// Stops tracking what a template's call to `callee` prints, and returns the call's value.
-///
-/// For an ordinary function, the value is `result`. For a macro, it is what the macro printed (see
-/// `end_capture`). As in Ansible, a macro that prints only a list returns that list instead of a
-/// string.
+/// Finishes a template's call to `callee`, and returns the call's value. That is `result` for an
+/// ordinary function, and the captured output for a macro.
 pub(super) fn end_call(state: &mut State, result: Value, callee: Value) -> Value {
     let captured = end_capture(state, result.clone());
     if is_macro(&callee) { captured } else { result }

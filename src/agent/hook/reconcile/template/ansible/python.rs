@@ -296,8 +296,9 @@ fn is_visible(letter: char) -> bool {
         return !letter.is_control();
     }
 
-    // Check that `escape_debug` leaves `letter` unescaped, since Rust escapes the same characters
-    // as Python. Prepend a space, because Rust always escapes a combining mark at the start of a
-    // string.
+    // Rust escapes the same characters as Python, so test whether `escape_debug` leaves `letter` as
+    // it is.
+    //
+    // The space is needed because Rust always escapes a combining mark at the start of a string.
     format!(" {letter}").escape_debug().count() == 2
 }

@@ -1,6 +1,7 @@
-//! The filters and tests for Python's regular expressions.
+//! Ansible's template filters and tests that take a Python regular expression.
 //!
-//! The errors quote neither the pattern nor the replacement, which may be values of keys.
+//! Error messages never quote the pattern or the replacement, because that could reveal the value
+//! of a key.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -162,12 +163,12 @@ impl<'a> Matches<'a> {
     }
 
     fn find_next(&mut self, state: &mut State) -> Result<Option<Match<'a>>, Error> {
-        // After an empty match, append `(?!\G)` to forbid another empty match at the same offset,
-        // which would loop forever. After a non-empty match, allow an empty match there, as Python
-        // does.
         let regex = if self.was_empty {
+            // Append `(?!\G)` to forbid a second empty match at the same offset, which would loop
+            // forever.
             compile(state, &format!(r"(?:{})(?!\G)", self.pattern))?
         } else {
+            // As in Python, an empty match is allowed directly after a non-empty match.
             compile(state, self.pattern)?
         };
 
@@ -189,15 +190,15 @@ impl<'a> Matches<'a> {
     }
 }
 
-/// Translates a Python regular expression to Rust's syntax, and prepends `(?i)` and `(?m)` if
-/// requested. If the text to search (`call.input`) ends with a newline, makes `$` also match before
-/// that newline, as in Python.
+/// Translates a Python regular expression to Rust's syntax, and adds the requested flags. The
+/// result is valid only for searching `call.input`.
 fn prepare(
     call: &mut Call,
     pattern: &Value,
     ignorecase: &Argument,
     multiline: &Argument,
 ) -> Result<String, Error> {
+    // The translation of `$` depends on whether the searched text ends with a newline.
     let has_final_newline = call.input.as_str().is_some_and(|text| text.ends_with('\n'));
     let mut pattern = translate(&to_argument(call.state, pattern)?, has_final_newline);
 
@@ -293,11 +294,11 @@ fn escape(call: &mut Call) -> Result<Value, Error> {
     Ok(out.into())
 }
 
-/// Converts a pattern or replacement to a string. Rejects the control characters `\x01` to `\x08`,
-/// because they indicate a missing backslash. For example, `'\1'` is a group reference in an
-/// Ansible playbook, but an octal escape in a template.
+/// Converts a regex pattern or replacement to a string.
 fn to_argument(state: &mut State, value: &Value) -> Result<String, Error> {
     let text = as_text(state, value)?.to_string();
+    // These control characters indicate a missing backslash. For example, `'\1'` is a group
+    // reference in an Ansible playbook, but a template reads it as the character `\x01`.
     if text.contains(|letter| ('\x01'..='\x08').contains(&letter)) {
         return Err(invalid(
             r"a pattern or a replacement has a control character; double the backslash, as in '\\1' and '\\b'",
@@ -326,9 +327,8 @@ fn compile(state: &mut State, pattern: &str) -> Result<Arc<Regex>, Error> {
     ))
 }
 
-/// Translates a Python regular expression to Rust's syntax, preserving Python's behavior. For
-/// example, Python's `$` also matches before a final newline, and its character classes do not
-/// nest.
+/// Translates a Python regular expression to Rust's syntax. `has_final_newline` says whether the
+/// text to search ends with a newline.
 fn translate(pattern: &str, has_final_newline: bool) -> String {
     let mut out = String::new();
     let mut is_in_class = false;
@@ -341,6 +341,7 @@ fn translate(pattern: &str, has_final_newline: bool) -> String {
                 Some(next @ ('<' | '>')) => out.push(next),
                 next => out.extend(['\\'].into_iter().chain(next)),
             },
+            // Inside a character class, these are literals in Python but special in Rust.
             '[' | '&' | '~' if is_in_class => out.extend(['\\', letter]),
             '[' => {
                 is_in_class = true;
@@ -348,6 +349,7 @@ fn translate(pattern: &str, has_final_newline: bool) -> String {
                 out.extend(letters.next_if_eq(&'^'));
                 out.extend(letters.next_if_eq(&']').map(|_| r"\]"));
             }
+            // Python's `$` also matches before a final newline.
             '$' if has_final_newline && !is_in_class => out += r"(?:$|(?=\n\z))",
             _ => {
                 is_in_class &= letter != ']';

@@ -265,9 +265,10 @@ impl<'s> Writer<'s> {
     }
 }
 
-/// Returns the white space that MiniJinja has trimmed after `{% raw %}`, but that Python's Jinja
-/// would keep. `body` is the template's source. `data` is a literal text token, and must be a
-/// subslice of `body`.
+/// Returns the white space after `{% raw %}` that MiniJinja has trimmed from the text token `data`,
+/// but that Python's Jinja would keep.
+///
+/// `data` must be a subslice of `body`, the template's source.
 fn find_lost_space<'s>(body: &'s str, data: &str, syntax: &SyntaxConfig) -> Option<&'s str> {
     let (open, close) = syntax.block_delimiters();
     let start = data.as_ptr().addr().checked_sub(body.as_ptr().addr())?;

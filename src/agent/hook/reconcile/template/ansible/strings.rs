@@ -103,14 +103,13 @@ fn comment(call: &mut Call) -> Result<Value, Error> {
         lines.push(end.text_or(style_end)?);
     }
 
-    // A template may print a multi-line string only if the string is marked as safe, so mark the
-    // generated comment. Skip the mark if the filter's input or an argument contains an untrusted
-    // line break, because that could end the comment early and inject a line.
     let text = lines.join(newline);
     let mut operands = arguments
         .iter()
         .filter_map(|argument| argument.optional())
         .chain([call.input]);
+    // Let the template print this multi-line comment, unless an operand has an untrusted line
+    // break. Such a break could end the comment early and inject a line into the file.
     Ok(if operands.all(is_printable) {
         call.allow_line_breaks(text)
     } else {

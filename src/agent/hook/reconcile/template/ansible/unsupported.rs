@@ -13,12 +13,11 @@ const SPECIAL_VARIABLES: &[&str] = &[
     "template_mtime", "template_path", "template_run_date", "template_uid", "vars",
 ];
 
-/// The prefixes that mark an `ansible_*` variable as a user setting, such as `become` in
-/// `ansible_become_user`. Other `ansible_*` variables count as facts that Ansible gathers from the
-/// host.
+/// The prefixes of the `ansible_*` variables that are user settings rather than facts about the
+/// host. For example, `become` matches `ansible_become_user`.
 ///
-/// A template may use a fact only if the hook's `vars` define it. A setting may stay undefined,
-/// because it is usually undefined or empty in Ansible too.
+/// An undefined fact is an error. An undefined setting is not, because it is usually undefined or
+/// empty in Ansible too.
 #[rustfmt::skip]
 const SETTINGS: &[&str] = &["become", "local", "managed", "port", "python_interpreter", "ssh_port", "ssh_user"];
 

@@ -121,9 +121,8 @@ impl<'c, 's> Code<'c, 's> {
         }
     }
 
-    /// Returns whether the expression that ends at `pc` is a guard against a missing or empty
-    /// value, followed by the real test of that value. An example is the first `x` in `x and x |
-    /// bool`, or in `x and x != 'false'`.
+    /// Returns whether the expression that ends at `pc` only guards against a missing or empty
+    /// value. An example is the first `x` in `x and x | bool`, or in `x and x != 'false'`.
     fn is_presence_test(self, pc: u32) -> bool {
         use Instruction as I;
 
@@ -145,9 +144,8 @@ impl<'c, 's> Code<'c, 's> {
         }
     }
 
-    /// Matches the pattern `x and x` in the bytecode, where `pc` is the last instruction of the
-    /// first `x`. Returns the position of the instruction after the second `x`. In `x and x |
-    /// bool`, that is the call of `bool`.
+    /// Matches the pattern `x and x`, and returns the bytecode position just after it. `pc` is the
+    /// last instruction of the first `x`.
     fn skip_repetition(self, pc: u32) -> Option<u32> {
         let Instruction::JumpIfFalseOrPop(_) = self.0.get(pc + 1)? else {
             return None;
@@ -250,11 +248,10 @@ impl<'s> Names<'s> {
         self.copies.extend(target.map(str::to_owned).zip(source));
     }
 
-    /// Returns the free variables from which the variable `name` may get its value. A variable is
-    /// free if the template never assigns to it.
+    /// Traces the variable `name` back to the template's inputs, the variables that it never
+    /// assigns.
     ///
-    /// For example, after `{% set a = b %}`, the result for `a` is `b`. If `name` is itself free,
-    /// the result includes `name`.
+    /// For example, after `{% set a = b %}`, both `a` and `b` trace back to `b`.
     pub(super) fn list_free_sources(&self, name: &'s str) -> Vec<&'s str> {
         let mut sources = BTreeSet::from([name]);
         let mut pending = vec![name];

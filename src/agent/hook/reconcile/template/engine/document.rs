@@ -21,10 +21,9 @@ pub(super) struct DocumentBuilder {
 }
 
 impl DocumentBuilder {
-    /// Parses JSON directly into template values. Returns `None` if the JSON is invalid. Skips the
-    /// intermediate JSON tree for speed, because a template may parse the values of thousands of
-    /// keys.
+    /// Parses JSON into template values. Returns `None` if the JSON is invalid.
     pub(super) fn parse_json(&self, text: &str) -> Option<Value> {
+        // Build no intermediate JSON tree, for speed: a template can parse thousands of values.
         let mut parser = serde_json::Deserializer::from_str(text);
         let document = parser.deserialize_any(self).ok()?;
         parser.end().ok()?;

@@ -136,8 +136,8 @@ fn describe(source: &str, error: &Error) -> String {
         error.kind(),
         ErrorKind::InvalidOperation | ErrorKind::CannotUnpack | ErrorKind::UndefinedError
     );
-    // Do not append the key's name if the error message already quotes a template tag with a
-    // `get(...)` call, which shows the key.
+    // An error about an undefined value quotes the template tag. If the tag calls `get(...)`, the
+    // message already shows the key, so do not append it.
     let is_named =
         error.kind() == ErrorKind::UndefinedError && tag.is_some_and(|tag| tag.contains("get("));
     match trace::describe() {

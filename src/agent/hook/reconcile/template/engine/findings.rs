@@ -97,15 +97,13 @@ pub(super) fn explained(message: String) -> Error {
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,
-    /// The origin of the first mapping that the template iterated over after sorting had changed
-    /// its order. The engine may sort mappings by key for compatibility with release 0.3.0, and
-    /// warns if that changes the output.
+    /// The origin of the first mapping that the template iterated over in sorted order instead of
+    /// its written order. If the sorting has changed the output, the warning points to this
+    /// mapping.
     pub(super) reordered: Option<MappingSource>,
-    /// One hash of field names for each mapping that the engine reordered by sorting and that the
-    /// template then iterated over.
-    ///
-    /// The engine caches whether sorting changes the template's output. These hashes are part of
-    /// the cache key (see `order::fingerprint`).
+    /// Hashes that identify the mappings that the template iterated over in a changed (sorted)
+    /// order. Each hash covers one mapping's field names. Used in a cache key (see
+    /// `order::fingerprint`).
     pub(super) reordered_names: BTreeSet<u64>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,

@@ -19,12 +19,10 @@ use super::rules::{is_list, list_items};
 /// lines into the output. A more deeply nested value counts as unsafe.
 const DEPTH_MAX: usize = 150;
 
-/// The filters and methods whose result cannot inject lines into a rendered file, provided that
-/// their operands cannot. They only copy line breaks from their operands, or add them as
-/// formatting. `b64decode`, for example, is not listed, because it can turn a single-line value
-/// into arbitrary lines.
+/// The filters and methods that only copy line breaks from their operands, or add them as
+/// formatting. The entry `""` stands for all operators.
 ///
-/// The entry `""` stands for all operators.
+/// `b64decode`, for example, is not listed, because it can turn one line into arbitrary lines.
 #[rustfmt::skip]
 const COPYING: &[&str] = &[
     "", "capitalize", "center", "comment", "indent", "join", "lower", "lstrip", "quote", "replace", "rstrip", "split",
@@ -51,12 +49,9 @@ pub(super) fn allow(value: &Value) -> Value {
     }
 }
 
-/// Propagates the "safe" mark from `operands` to `result`. A string with a line break may be
-/// printed only if it has that mark, so that a key's value cannot inject lines into a file.
+/// Marks `result` as safe to print if its line breaks cannot have been injected by a key's value.
 ///
-/// Marks `result` only if the operation merely copies or formats text, and every operand with a
-/// line break is marked. `name` is the filter or method that produced `result`, or empty for an
-/// operator.
+/// `name` is the filter or method that computed `result` from `operands`, or empty for an operator.
 pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
     let count_controls = |value: &Value| {
         let letters = value.as_str()?.split_inclusive(|_| true);
@@ -75,6 +70,7 @@ pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
         _ => COPYING.contains(&name),
     };
 
+    // Copying or formatting text is safe only if every operand is itself safe to print.
     let needs_mark = only_copies && !is_allowed(&result, 0);
     if needs_mark && operands.iter().all(|operand| is_allowed(operand, 0)) {
         return allow(&result);
@@ -87,12 +83,11 @@ fn has_only_groups(replacement: &str) -> bool {
     escapes.all(|escape| matches!(escape.as_bytes(), [b'g' | b'1'..=b'9', ..]))
 }
 
-/// Strips the `| safe` marks from the operands of `replace`, so that a template can use that filter
-/// to remove line breaks from a value.
+/// Strips the `| safe` marks from the operands of `replace`, so that the filter works on multi-line
+/// input.
 ///
-/// If any operand kept its mark, MiniJinja would escape the input before replacing anything. That
-/// would fail for a multi-line input, because oxetcd's escaping rejects line breaks to prevent line
-/// injection.
+/// If any operand is marked, MiniJinja first escapes the input, and oxetcd's escaping rejects line
+/// breaks.
 pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     let remove = |operand: &Value| {
         operand

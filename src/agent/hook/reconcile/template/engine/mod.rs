@@ -48,11 +48,10 @@ pub(crate) use error::RenderError;
 pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
 
-/// The thresholds at which a template counts as large: the number of keys that it reads, or the
-/// size of its output.
+/// A template counts as large if it reads this many keys, or produces `LARGE_BYTES_MIN` bytes.
 ///
-/// The engine warns if sorting a template's mappings by key has changed the output. Finding that
-/// out takes a second rendering, so for a large template the answer is cached.
+/// Checking whether the order of mappings affects the output takes a second rendering. For a large
+/// template, the result of that check is cached.
 const LARGE_KEYS_MIN: usize = 500;
 const LARGE_BYTES_MIN: usize = 32 << 10;
 
@@ -85,9 +84,8 @@ pub(crate) struct Input<'a> {
     pub(crate) environment: &'a Variables,
     pub(crate) vars: &'a Vars,
     pub(crate) host: &'a HostFacts,
-    /// The cached answers to whether sorting mappings by key changes a template's output, which
-    /// causes a warning. They come from the hook's previous rendering, and save rendering a second
-    /// time without sorting.
+    /// A cache from the hook's previous rendering: whether sorting mappings changes a template's
+    /// output. A hit saves rendering the template a second time to find out.
     pub(crate) order_verdicts: &'a OrderVerdicts,
     /// The maximum number of MiniJinja instructions to execute. Callers set it if they cannot
     /// enforce a time limit.
@@ -133,14 +131,14 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
         Err(error) => return Err(RenderError { warnings, ..error }),
     };
 
-    // For compatibility with release 0.3.0, the rendering above may have sorted mappings by key.
-    // Warn if that has changed the output. To find out, render again without sorting, unless the
-    // answer is cached.
+    // Warn if the output has changed because mappings were sorted. They are sorted for
+    // compatibility with release 0.3.0.
     let mut order_verdicts = OrderVerdicts::new();
     if let Some(mapping) = findings.reordered {
         let fingerprint = order::fingerprint(input.text, &findings.reordered_names);
         let known = input.order_verdicts.get(&fingerprint).copied();
         let changes_file = known.unwrap_or_else(|| {
+            // The answer is not cached, so render again without sorting, and compare.
             let unsorted = Mode {
                 sorts_mappings: false,
                 ..mode
@@ -177,10 +175,8 @@ pub(crate) fn check(name: &str, text: &str, options: Options) -> Result<Vec<Stri
     let no_keys = Arc::new(Tree::empty("/", Api::V2, 0));
     let engine = environment::build(&no_keys, &Variables::default(), options);
 
-    // Fail on an unknown filter, test or function. A warning is enough if both of these hold:
-    //
-    // - The name is inside a conditional branch, which may never run.
-    // - The template uses Ansible's syntax, or is not `strict`.
+    // An unknown filter, test or function is normally an error. Non-strict and Ansible templates
+    // only get a warning if it is in a conditional branch, which might never run.
     let allows_unreached = !options.is_strict || options.is_ansible;
     for code in program.list_code() {
         for unknown in unknown::find(&engine, code, &program.names) {

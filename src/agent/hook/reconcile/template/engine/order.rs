@@ -93,10 +93,10 @@ pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)
     pairs.into_iter().flatten()
 }
 
-/// Runs `step`, whose result must not depend on the order of any mapping's entries.
+/// Runs `step` without recording that it iterates over sorted mappings. Such iteration normally
+/// triggers a check of whether sorting has changed the template's output.
 ///
-/// Iterating over a mapping that the engine has sorted is normally recorded, so that the hook can
-/// warn if the sorting has changed the output. Iteration within `step` is not recorded.
+/// The result of `step` must not depend on the order of any mapping's entries.
 pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     let before = findings::update(|findings| findings.reordered.take());
     let result = step();
@@ -104,12 +104,11 @@ pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Returns the key for [`OrderVerdicts`], the cache that records whether sorting mappings changes a
-/// template's output.
+/// Returns the key under which [`OrderVerdicts`] caches whether sorting mappings changes the output
+/// of `template`.
 ///
-/// `reordered_names` holds one hash for each mapping that the template iterated over and that
-/// sorting has reordered. The hashes cover only field names, so a change of values does not
-/// invalidate the cache.
+/// `reordered_names` has a hash of the field names of each reordered mapping that the template
+/// iterated over. Values are left out, so that changing one does not invalidate the cache.
 pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u64 {
     let mut hasher = DefaultHasher::new();
     template.hash(&mut hasher);

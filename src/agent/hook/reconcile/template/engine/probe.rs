@@ -29,11 +29,10 @@ pub(super) struct Mode {
     /// Whether mappings are sorted by key, as release 0.3.0 did. This covers both literals in the
     /// template and parsed documents.
     pub(super) sorts_mappings: bool,
-    /// Whether to automatically mark a multi-line string as safe if its line breaks cannot have
-    /// come from a key. Set for Ansible templates that read keys or environment variables.
+    /// Whether to mark multi-line strings as safe to print if they come from the template or from
+    /// `vars`. Unmarked strings cannot print line breaks, so a key's value cannot inject lines.
     ///
-    /// These templates may print a multi-line string only if it has this mark. That keeps a key's
-    /// value from injecting lines into the file.
+    /// Set for Ansible templates that read keys or environment variables.
     pub(super) marks_line_breaks: bool,
 }
 
@@ -43,13 +42,10 @@ impl Mode {
         self.options.is_ansible && !self.marks_line_breaks
     }
 
-    /// Prepares a literal from the template's source for rendering:
-    ///
-    /// - If `marks_line_breaks` is set, marks the literal as safe, so that it may be printed even
-    ///   if it contains line breaks.
-    /// - If only `sorts_mappings` is set, sorts a literal mapping by key.
+    /// Prepares a literal from the template's source for rendering in this mode.
     pub(super) fn prepare_literal(self, value: &Value, line: usize) -> Value {
         if self.marks_line_breaks {
+            // The template's author wrote these line breaks, so they are safe to print.
             line_breaks::allow(value)
         } else if self.sorts_mappings {
             order::sort(value.clone(), &MappingSource { line, key: None })
@@ -59,9 +55,8 @@ impl Mode {
     }
 }
 
-/// A runtime type check ([`Check`]) or operation ([`Action`]) that is inserted into a template's
-/// bytecode. The bytecode runs it by calling the internal test or filter [`PROBE`], with this value
-/// as the last argument.
+/// A [`Check`] or an [`Action`], together with the settings that it needs at run time. The
+/// instrumented template passes this value as the last argument to [`PROBE`].
 #[derive(Debug)]
 pub(super) struct Probe<T> {
     pub(super) rules: Rules,
@@ -121,9 +116,8 @@ pub(super) enum Action {
     Test(String),
     Method(String),
     Function(String),
-    /// Propagates metadata from an operator's operands (passed as a tuple) to its result. The
-    /// metadata says which key a string came from, and whether the string is exempt from the check
-    /// against injected line breaks.
+    /// Tracks a string through an operator, such as `a[1:]`. Records which key the result came
+    /// from, and whether its line breaks are safe to print. The operands are passed as a tuple.
     Derive,
     SortMapping,
 }
@@ -308,20 +302,18 @@ impl Probe<Action> {
         })
     }
 
-    /// Propagates two kinds of metadata from `operands` to `result`, the output of the operation
-    /// `name`:
-    ///
-    /// - The key that the value came from, for type checks and error messages.
-    /// - The "safe" mark, by the rules of [`line_breaks::inherit`]. A string needs this mark to
-    ///   print line breaks, which keeps a key's value from injecting lines into the file.
+    /// Propagates metadata from the `operands` of the operation `name` to its `result`.
     fn derive(&self, name: &str, operands: &[Value], mut result: Value) -> Value {
         if self.mode.is_plain_ansible() {
             return result;
         }
         if self.mode.marks_line_breaks {
+            // Track whether the line breaks are safe to print, so that a key's value cannot inject
+            // lines into the file.
             result = line_breaks::inherit(name, operands, result);
         }
 
+        // Track which key the value came from, for type checks and error messages.
         match operands {
             [items, filter, ..] if name == "map" && is_list(items) => match filter.as_str() {
                 Some(filter) => list_items(items)

@@ -86,15 +86,14 @@ impl<'s> Program<'s> {
 
     /// Renders the template once. Returns the output, and the findings (such as warnings) that were
     /// collected during the rendering.
-    ///
-    /// The findings and the record of which keys were read are kept in thread-local state. This
-    /// function resets both, so that they do not carry over to the next rendering.
     pub(super) fn run(
         &self,
         engine: &Environment<'s>,
         input: &Input<'_>,
         mode: Mode,
     ) -> (Result<String, RenderError>, Findings) {
+        // Reset the thread-local state, so that no key reads or findings carry over from an earlier
+        // rendering.
         trace::begin(&self.source.text);
         findings::take();
 
@@ -105,9 +104,9 @@ impl<'s> Program<'s> {
             self.warn_of_unreached_conditions(input.tree);
         }
 
-        // Reading an unsupported value from `vars`, such as one encrypted by Ansible Vault, records
-        // a message and yields an undefined value. Report that message as the error, because any
-        // later error is only a consequence.
+        // Fail if the template read an unsupported value from `vars`, such as one encrypted by
+        // Ansible Vault. That read yielded an undefined value, so any later error is only a
+        // symptom.
         let mut findings = findings::take();
         if let Some(message) = findings.unusable.take() {
             let line = result.err().and_then(|error| error.line);
@@ -139,10 +138,10 @@ impl<'s> Program<'s> {
             .map(|(name, block)| (*name, rewriter.rewrite(Code(block))))
             .collect();
 
-        // Use the custom auto-escape mode, in which printing a value with a line break is an error.
-        // This keeps a key's value from injecting lines into the file. An Ansible template that
-        // reads no keys or environment variables does not need this protection.
+        // Keep a key's value from injecting lines into the file: in the "one line" mode, printing a
+        // value with a line break is an error.
         let escaping = if mode.is_plain_ansible() {
+            // This template reads no keys or environment variables, so it needs no protection.
             AutoEscape::None
         } else {
             AutoEscape::Custom("one line".into())

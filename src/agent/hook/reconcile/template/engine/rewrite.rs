@@ -18,9 +18,8 @@ use super::rules::{Rules, is_collection_text};
 use super::vars::Vars;
 use crate::agent::hook::reconcile::keys::tree::Tree;
 
-/// The slot in MiniJinja's lookup cache that is reserved for [`PROBE`], the internal filter and
-/// test that this module inserts into templates for type checking. All other filters and tests move
-/// up by one slot to make room.
+/// The slot reserved for [`PROBE`] in MiniJinja's lookup cache of filters and tests. The inserted
+/// runtime checks call `PROBE`. The template's own filters and tests move up one slot to make room.
 const PROBE_SLOT: u8 = 0;
 
 /// The number of slots in MiniJinja's lookup cache for filters and tests.
@@ -28,9 +27,8 @@ const SLOTS: u8 = 50;
 /// The slot number that tells MiniJinja not to cache a lookup.
 const NO_SLOT: u8 = u8::MAX;
 
-/// Common filters and tests that run without instrumentation, to save time. Other calls are
-/// instrumented to detect type mistakes, and to record which key a resulting string came from. The
-/// filters and tests listed here need neither.
+/// Common filters and tests that are called directly, to save time. They need no runtime type
+/// check, and no tracking of which key their result came from.
 const UNPROBED_FILTERS: [&str; 5] = ["bool", "d", "default", "float", "int"];
 const UNPROBED_TESTS: [&str; 5] = ["address", "defined", "host", "name", "undefined"];
 
@@ -93,17 +91,15 @@ impl<'s> Rewriter<'_, 's> {
         rewritten
     }
 
-    /// Detects a template mistake at instruction `pc`: a call of `ls` or `tree` on a key that holds
-    /// a serialized list or mapping, instead of on a directory. Returns that key's value, so that
-    /// the caller can report the mistake.
-    ///
-    /// Checks the call only if its key is a string literal. A computed key may come from a
-    /// recursive walk of the tree, which legitimately visits every leaf key.
+    /// Detects whether instruction `pc` mistakenly calls `ls` or `tree` on a key that holds a
+    /// serialized list or mapping, instead of on a directory. If so, returns that key's value.
     fn find_listed_value(&self, code: Code<'_, 's>, pc: u32) -> Option<Value> {
         let Instruction::CallFunction("ls" | "tree", _) = code.0.get(pc)? else {
             return None;
         };
 
+        // Check only keys given as string literals. A computed key could come from a recursive walk
+        // of the tree, which legitimately visits every leaf key.
         let key = self.tree.watched(code.find_text_operand(pc, 0)?).ok()?;
         let node = self.tree.find(&key)?;
         if node.is_dir || !is_collection_text(node.value.as_ref()?) {
@@ -114,9 +110,8 @@ impl<'s> Rewriter<'_, 's> {
 
     /// Builds the runtime check for the template condition at instruction `pc`.
     ///
-    /// If the tested variable must be defined, sets `Condition::required` to its name, for use in
-    /// messages. `required` stays `None` for a value that may be absent, such as a key, an optional
-    /// JSON field or an optional argument.
+    /// The result's `required` field names the variable to report if the tested value is undefined.
+    /// It is `None` if the value is optional, such as a key, a JSON field or an optional argument.
     fn describe_condition(&self, code: Code<'_, 's>, pc: u32, test: TruthTest) -> Condition {
         let mut condition = Condition {
             test,
@@ -241,10 +236,9 @@ impl<'s> Patch<'s> {
                 self.check_operands(kind, literal);
             }
             I::GetItem => self.check_operands(Operator::Subscript, literal),
-            // Skip the type check for these four fields of `ls()` entries, to keep loops over many
-            // keys fast. Any other access `x.field` is checked at runtime, in case `x` is a key's
-            // value that the template forgot to parse.
+            // Skip the check for the fields of `ls()` entries, to keep loops over many keys fast.
             I::GetAttr("key" | "name" | "value" | "dir") if code.variable(previous).is_some() => {}
+            // Check `x.field`, in case `x` is a key's value that the template forgot to parse.
             I::GetAttr(_) => self.check_top(Check::Field),
             I::PushLoop(_) | I::FastRecurse => self.check_top(Check::Iteration),
             _ => {}
@@ -276,11 +270,10 @@ impl<'s> Patch<'s> {
     }
 
     /// Emits a type check of the operator's two operands, and leaves both operands on the stack.
-    ///
-    /// `literal` is the value of the right operand, if that operand is a constant. The check then
-    /// embeds the constant, which avoids building a tuple of both operands at run time.
+    /// `literal` is the right operand, if it is a constant.
     fn check_operands(&mut self, operator: Operator, literal: Option<&Value>) {
         if let Some(literal) = literal {
+            // Embed the constant in the check, to avoid building a tuple at run time.
             self.instructions.push(Instruction::Swap);
             self.check_top(Check::LeftOperand(operator, literal.clone()));
             self.instructions.push(Instruction::Swap);
@@ -318,10 +311,9 @@ impl<'s> Patch<'s> {
     fn call(&mut self, action: Action, count: Option<u16>) {
         self.load_probe(action);
 
-        // Add 1 to the argument count, for the argument that `load_probe` has just pushed. `count`
-        // is `None` for a call with `*arguments`, whose count is on the stack. In that case, emit
-        // instructions that add 1 at run time.
+        // `load_probe` has pushed an extra argument, so increment the argument count.
         if count.is_none() {
+            // A call with `*arguments` has its count on the stack, so increment it at run time.
             self.instructions.extend([
                 Instruction::Swap,
                 Instruction::LoadConst(Value::from(1)),

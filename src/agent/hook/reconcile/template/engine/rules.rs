@@ -124,12 +124,13 @@ impl Rules {
             }
 
             // Multiplying a string repeats it, so report a string that was probably meant as a
-            // number. A string from a key counts as a number even with a unit, as in `512M`. The
-            // literal `'0'` does not count, because `'0' * width` is a padding idiom.
+            // number.
             let is_quantity = |written: &str| {
                 if is_from_key(text) {
+                    // Ignore a unit, as in `512M`.
                     is_number(written.trim_end().trim_end_matches(char::is_alphabetic))
                 } else {
+                    // Allow `'0' * width`, which is a padding idiom.
                     is_number(written) && written != "0"
                 }
             };
@@ -150,11 +151,9 @@ impl Rules {
                 return self.report(Mistake::NumberComparison, text);
             }
 
-            // Report a comparison with a boolean in two cases:
-            //
-            // - The string looks like a boolean.
-            // - The string is a key's value, and the boolean is `true`. This case excludes `false`,
-            //   because `get(KEY, false) != false` is a valid test for whether a key exists.
+            // A string never equals a boolean, so report `'yes' == true` and `get(KEY) == true`.
+            // Allow `get(KEY, false) != false`, a test for existence, unless the key's value looks
+            // like a boolean.
             let is_flag_comparison = other.kind() == ValueKind::Bool
                 && (self.is_text(text, is_flag) || other.is_true() && trace::is_key_value(text));
             if is_flag_comparison {
@@ -190,9 +189,8 @@ impl Rules {
         self.check_sorted([left.clone(), right.clone()].into_iter())
     }
 
-    /// Reports a type mistake if numeric strings such as `"10"` are sorted together with numbers,
-    /// or if their text order differs from their numeric order. Strings of equal width, such as
-    /// dates, sort correctly and are not reported.
+    /// Reports numeric strings that sort wrongly as text, such as `"10"` before `"9"`. Also reports
+    /// numeric strings that are sorted together with numbers.
     fn check_sorted(self, values: impl Iterator<Item = Value>) -> Checked {
         let mut texts = Vec::new();
         let mut has_number = false;
@@ -234,9 +232,8 @@ impl Rules {
             return self.check_parsed(container);
         }
 
-        // Searching a list is probably a mistake if `item` differs in type from the list's
-        // elements. One element of the same type among the first `SAMPLE_ITEMS` is enough to pass,
-        // because a list such as `[true, 'true']` mixes types on purpose.
+        // Catch a search that cannot match, such as `'80' in [80, 443]`. One sampled element of the
+        // item's type is enough to pass, because `[true, 'true']` mixes types on purpose.
         let sample = || order::ignore_listing(|| list_items(container)).take(SAMPLE_ITEMS);
         if sample().any(|candidate| candidate.kind() == item.kind()) {
             return Ok(());
@@ -413,11 +410,8 @@ fn find_first_difference(left: &Value, right: &Value) -> Option<(Value, Value)> 
     order::ignore_listing(|| pairs.find(|(left, right)| left != right))
 }
 
-/// Returns whether a string operand of `+` starts or ends with a non-digit, as in `major + '.'` or
-/// `major + '-1'`. The template's author then probably means concatenation, so the `+` is not
-/// reported as a mistaken attempt to add numbers.
-///
-/// Always returns false for a string that comes from a key instead of the template.
+/// Returns whether `value` is a string that starts or ends with a non-digit, and does not come from
+/// a key. Such an operand shows that `+` is meant as concatenation, as in `major + '-1'`.
 fn has_separator(value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();
     let is_separator = |letter: char| !letter.is_ascii_digit();

@@ -181,11 +181,8 @@ impl Converter<'_> {
         )
     }
 
-    /// Wraps `collection`, a list or mapping from `vars`, so that a template fails when it reads an
-    /// item that uses unsupported YAML. The other `items` stay readable.
-    ///
-    /// If all items are supported, returns `collection` without that wrapper. For a `syntax:
-    /// ansible` template, it is made mutable first.
+    /// Wraps the list or mapping `collection`, so that a template fails if it reads an item that
+    /// uses unsupported YAML. The other `items` stay readable.
     fn guard<'t>(
         &self,
         collection: Value,
@@ -202,6 +199,7 @@ impl Converter<'_> {
             }
         }
 
+        // No guard is needed if all items are supported.
         if unusable.is_empty() {
             return if self.mode.options.is_ansible {
                 ansible::to_mutable(&collection)
@@ -216,9 +214,10 @@ impl Converter<'_> {
     }
 }
 
-/// A wrapper for a list or mapping from `vars` that has unsupported items, such as strings with `{{
-/// ... }}` that Ansible would evaluate. It records any read of these items, so that the rendering
-/// fails even if a filter would ignore the bad item.
+/// A list or mapping from `vars` that has unsupported items, such as a string with `{{ ... }}` that
+/// Ansible would evaluate.
+///
+/// Reading such an item records an error. Rendering then fails even if a filter ignores the item.
 #[derive(Debug)]
 struct Guarded {
     collection: Value,
@@ -241,8 +240,8 @@ impl Object for Guarded {
         findings::update(|findings| {
             findings.unusable.get_or_insert_with(|| message.clone());
         });
-        // Return undefined rather than a MiniJinja error value ("invalid value"), because MiniJinja
-        // panics when it sorts two error values. The error was recorded above.
+        // The error is already recorded, so return a placeholder. Do not use a MiniJinja error
+        // value, because sorting two of those panics.
         Some(Value::UNDEFINED)
     }
 

@@ -132,9 +132,9 @@ async fn run_in_slot(
 
         drop(slot);
 
-        // Send the result before dropping `pool`. Dropping the last reference to the pool can block
-        // until its child process exits. Ignore a send error, because the caller may be gone.
+        // Ignore a send error, because the caller may be gone.
         let _ = sender.send(result);
+        // Drop the pool only after sending, because this can block until a child process exits.
         drop(pool);
     });
     receiver.await.map_err(io::Error::other)?

@@ -189,11 +189,11 @@ impl Drop for Worker {
 }
 
 impl Supervised<'_> {
-    /// Waits for the child process to render the current template. The child fetches the hook's
-    /// keys on demand, one page at a time, so this also serves its requests from `pages`.
+    /// Waits for the child process to render the current template.
     fn receive_output(&mut self, pages: &Pages<'_>) -> io::Result<Output> {
         loop {
             match wire::receive(&mut *self)? {
+                // The child fetches the hook's keys on demand, in batches called pages.
                 Reply::NeedsPage(number) => wire::write_frame(&mut *self, &pages.encode(number))?,
                 Reply::Failed(error) => {
                     return Err(io::Error::other(SandboxError::Template(error)));

@@ -33,14 +33,11 @@ pub(super) struct Embedded {
     pub(super) has_rival: bool,
 }
 
-/// Copies the `coreos` section of an embedded cloud-config to the top level of `outer`, so that it
-/// is parsed like any other section.
+/// Copies the `coreos` section from a cloud-config embedded in `write_files` to the top level of
+/// `outer`, so that it is parsed like any other section.
 ///
-/// cloud-init's schema forbids a top-level `coreos` section. Users therefore put that section in a
-/// second cloud-config, which they embed as a file in `write_files`.
-///
-/// `text` is the original user-data. `outer` is its YAML tree, in which variables such as
-/// `$private_ipv4` are already substituted.
+/// `text` is the original user-data. `outer` is its YAML tree, with variables such as
+/// `$private_ipv4` already substituted.
 pub(super) fn lift(
     outer: &mut Node,
     text: &str,
@@ -112,9 +109,8 @@ fn decode(item: &Node) -> Vec<u8> {
     check::decode_file(&to_entry(item), &mut Report::default()).unwrap_or_default()
 }
 
-/// Restores the original form of the `write_files` item that embeds another cloud-config. This
-/// undoes the substitution of variables such as `$private_ipv4`. The embedded cloud-config must
-/// keep its variables, because they are substituted anew at each boot.
+/// Puts variables such as `$private_ipv4` back into the embedded cloud-config, because they must be
+/// substituted anew at each boot. `written` is its `write_files` item before substitution.
 fn restore_variables(outer: &mut Node, written: &Node) {
     let Value::Map(pairs) = &mut outer.value else {
         return;
@@ -233,9 +229,10 @@ fn read_item(item: &Node, outer: &str, addresses: &Addresses, report: &mut Repor
     Some(node)
 }
 
-/// Pads the embedded text `block` with newlines and indentation, so that the parser reports lines
-/// and columns of the enclosing text `outer`. Returns `None` unless `block` appears in `outer` as a
-/// YAML literal block directly after line `start`.
+/// Pads `block` with newlines and indentation to its position in `outer`, so that parse errors
+/// point to the right line and column.
+///
+/// Returns `None` unless `block` is a YAML literal block (`|`) directly after line `start`.
 fn align(block: &str, outer: &str, start: usize) -> Option<String> {
     let mut indent = outer
         .lines()
@@ -266,8 +263,8 @@ fn move_to(node: &mut Node, position: Position) {
     }
 }
 
-/// Returns the `coreos` section of an embedded cloud-config, and warns that all other sections are
-/// ignored. Also returns any section with an unknown name, so that validation can report the name.
+/// Selects the sections of an embedded cloud-config to parse. Warns about every section except
+/// `coreos`, the only one that is applied.
 fn select_sections(inner: &Node, report: &mut Report) -> Vec<(Node, Node)> {
     let mut pairs = inner.pairs().to_vec();
     pairs.retain(|(key, _)| {
@@ -280,6 +277,7 @@ fn select_sections(inner: &Node, report: &mut Report) -> Vec<(Node, Node)> {
             quoted(name)
         );
         report.warning(key.position.without_column(), message);
+        // Keep a section with an unknown name, so that validation reports it.
         Sections::from_names([name]).is_err()
     });
     pairs

@@ -70,8 +70,7 @@ fn is_internal(interface: &str) -> bool {
         || interface.strip_prefix("br-").is_some_and(is_id)
 }
 
-/// Sorts addresses by preference. A private address on an internet-facing interface, such as DigitalOcean's anchor
-/// address, ranks below an address on a private network.
+/// Sorts addresses by preference, best first.
 pub(super) fn rank(addresses: &[InterfaceAddress]) -> Vec<&InterfaceAddress> {
     let is_public = |address| matches!(kind(address), Some(Kind::PublicIpv4 | Kind::PublicIpv6));
     let is_uplink =
@@ -80,6 +79,8 @@ pub(super) fn rank(addresses: &[InterfaceAddress]) -> Vec<&InterfaceAddress> {
     let mut ranked: Vec<_> = addresses.iter().collect();
     ranked.sort_by_key(|entry| {
         let is_virtual = !entry.is_physical && !entry.has_default_route;
+        // Prefer a private network to an internet-facing interface. Look at the interface's other
+        // addresses too, because it can also have a private one, such as DigitalOcean's anchor IP.
         let is_on_uplink = addresses.iter().any(|other| {
             other.interface == entry.interface
                 && other.address.is_ipv4() == entry.address.is_ipv4()
@@ -90,15 +91,13 @@ pub(super) fn rank(addresses: &[InterfaceAddress]) -> Vec<&InterfaceAddress> {
     ranked
 }
 
-/// Returns the interfaces that have a default route: IPv4 before IPv6, then by metric.
-///
-/// These columns of the proc(5) tables are used:
-/// - IPv4: interface (1), destination (2), metric (7) and mask (8).
-/// - IPv6: destination (1), prefix length (2), metric (6) and interface (last).
+/// Returns the interfaces that have a default route: IPv4 before IPv6, then by metric. The
+/// arguments are the kernel's routing tables, in the format of proc(5).
 fn default_routes(v4_table: &str, v6_table: &str) -> Vec<String> {
     let mut found: Vec<(u8, u32, &str)> = Vec::new();
     for line in v4_table.lines() {
         let columns: Vec<&str> = line.split_whitespace().collect();
+        // A default route has zeros as its destination (column 2) and mask (column 8).
         if let [interface, "00000000", _, _, _, _, metric, "00000000", ..] = columns[..] {
             found.push((4, metric.parse().unwrap_or(u32::MAX), interface));
         }
@@ -106,6 +105,7 @@ fn default_routes(v4_table: &str, v6_table: &str) -> Vec<String> {
 
     for line in v6_table.lines() {
         let columns: Vec<&str> = line.split_whitespace().collect();
+        // A default route has zeros as its destination and prefix length (column 2).
         if let [destination, "00", _, _, _, metric, .., interface] = columns[..]
             && destination.bytes().all(|digit| digit == b'0')
             && interface != "lo"

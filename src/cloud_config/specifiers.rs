@@ -58,11 +58,9 @@ pub(super) fn expand(
     }
 }
 
-/// Replaces a member `name` that contains a systemd specifier, such as `%H`, with the first name in
-/// `initial-cluster`.
-///
-/// This avoids a false error from `--validate`, which would expand the specifier to a placeholder
-/// and then fail to find that name in `initial-cluster`.
+/// Makes `--validate` treat this host as the first member of `initial-cluster`, if its `name`
+/// contains a specifier such as `%H`. The name would otherwise expand to a placeholder, and be
+/// reported as missing from that list.
 fn assume_first_member(etcd: &mut Node) {
     let list = etcd.get("initial-cluster").or(etcd.get("initial_cluster"));
     let Some((first, _)) = list

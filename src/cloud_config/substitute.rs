@@ -55,9 +55,6 @@ pub fn substitute(text: &str, addresses: &Addresses) -> String {
 }
 
 /// Replaces address variables such as `$private_ipv4` in `written`, and parses the result as YAML.
-///
-/// If `written` is invalid even without the substitution, reports the errors for the unsubstituted
-/// text, so that their positions match the user's file.
 pub(super) fn read_nodes(
     written: &str,
     addresses: &Addresses,
@@ -66,6 +63,8 @@ pub(super) fn read_nodes(
     let mut findings = Report::default();
     let mut findings_as_written = Report::default();
     let node = read(&substitute(written, addresses), &mut findings);
+    // If the original text is invalid too, report its errors instead, because their positions match
+    // the user's file.
     if node.is_none() && read(written, &mut findings_as_written).is_none() {
         findings = findings_as_written;
     }
@@ -91,9 +90,8 @@ pub(super) fn substitute_label(value: &str, hostname: Option<&str>) -> String {
     substitute_name(value, HOST_LABEL, hostname.map(to_label).as_deref())
 }
 
-/// Converts a host name to one lower-case DNS label. If the whole name is not usable as a label, as
-/// with `web1.example.com`, takes its first part and appends a hash of the full name. The hash
-/// keeps the labels of different hosts distinct.
+/// Converts a host name to one lower-case DNS label. For example, `web1` stays as it is, and
+/// `web1.example.com` becomes `web1-HASH`.
 fn to_label(hostname: &str) -> String {
     const BYTES_MAX: usize = 63;
     let name = hostname.to_ascii_lowercase();
@@ -108,6 +106,7 @@ fn to_label(hostname: &str) -> String {
         return name;
     }
 
+    // Append a hash of the full name, to keep the labels of different hosts distinct.
     let hash = format!("-{:08x}", XxHash3_64::oneshot(name.as_bytes()) >> 32);
     format!("{first:.*}{hash}", BYTES_MAX - hash.len())
 }
@@ -137,8 +136,7 @@ fn is_name_character(c: char) -> bool {
 
 /// Returns the first `$NAME` in `value` that is not a known variable, and so may be a typo.
 ///
-/// Call this after substitution. If a known variable such as `$hostname` is still present then, it
-/// was escaped on purpose and is not a mistake.
+/// Call this after substitution. A known variable that is still present was escaped on purpose.
 pub(super) fn find_misspelled(value: &str) -> Option<&str> {
     value.match_indices('$').find_map(|(at, _)| {
         let name = value[at + 1..].split(|c| !is_name_character(c)).next()?;

@@ -68,9 +68,10 @@ impl<'o> Host<'o> {
         }
     }
 
-    /// Takes the lock that excludes other runs of `etcd-cloudinit`, waiting if necessary. The lock
-    /// is held until `self` is dropped. Call this before reading the host's state. A dry run takes
-    /// no lock.
+    /// Waits for the lock that excludes other runs of `etcd-cloudinit`, and holds it until `self`
+    /// is dropped. A dry run takes no lock.
+    ///
+    /// Call this before reading the host's state.
     ///
     /// # Errors
     ///
@@ -255,8 +256,8 @@ impl<'o> Host<'o> {
     /// Finds out which units are active or enabled, and which systemctl commands earlier runs have
     /// queued.
     ///
-    /// Call this after writing the files. An earlier call would miss a unit that starts during the
-    /// writes. That unit may have read the old files, and so needs a restart.
+    /// Call this after writing the files, to catch a unit that started during the writes. Such a
+    /// unit may have read the old files, and needs a restart.
     fn query_units(&self, plan: &Plan, changes: &mut Changes) {
         if !self.is_running {
             return;

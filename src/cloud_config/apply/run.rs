@@ -7,16 +7,14 @@ use super::error::Error;
 use crate::cloud_config::plan::Command;
 use crate::host::stderr;
 
-/// Runs a command, and writes the command's input to its stdin.
-///
-/// For `useradd`, removes any password hash from the arguments and pipes the hash to `chpasswd`
-/// instead, because process arguments are visible to every user.
+/// Runs `command`, and writes `command.input` to its stdin.
 ///
 /// # Errors
 ///
 /// - [`Error::Start`]: the program cannot be started, or waited for.
 /// - [`Error::Command`]: the program's exit status is not 0.
 pub(super) fn run(command: &Command) -> Result<(), Error> {
+    // Pass a password hash through stdin, because every user can see process arguments.
     match split_password(command) {
         Some((without, setting)) => {
             run_one(&without)?;

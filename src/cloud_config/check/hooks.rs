@@ -100,7 +100,8 @@ fn to_file(hook: &document::Hook, report: &mut Report) -> Option<HookFile> {
         }
     };
 
-    // Validate the generated file, because a library caller may have built the hook without `document::parse`.
+    // Validate the generated file again here, because a user of this library can build a hook
+    // directly, and so bypass the checks in `document::parse`.
     let problems = hook::parse(&content).err().unwrap_or_default();
     for problem in &problems {
         report.error(hook.position, format!("hook {name}: {problem}"));

@@ -25,8 +25,10 @@ pub use users::{KeyHolder, User};
 use super::merge::{HostState, Merged};
 use super::report::Report;
 
-/// Validates a cloud-config, and adds its problems to `report`. Returns `None` if `report` then has
-/// an error. `ssh_user` is the user who gets the document's top-level SSH keys.
+/// Validates a cloud-config, and adds its problems to `report`. Returns `None` if `report` contains
+/// any error, including an earlier one.
+///
+/// `ssh_user` is the user who gets the document's top-level SSH keys.
 pub fn check(
     merged: &Merged,
     host: &HostState,

@@ -259,17 +259,16 @@ fn to_listen_address(url: &str, has_certificate: bool) -> String {
     }
 }
 
-/// Validates `initial-cluster-state`, whose value `existing` forbids creating a new cluster.
-///
-/// The daemon needs that value only if discovery is used. With a static member list, `set_peers`
-/// enforces it by leaving this host out of `ETCD_PEERS`: a host that is missing from its own peer
-/// list never creates a cluster.
+/// Validates and translates `initial-cluster-state`. Its value `existing` forbids creating a new
+/// cluster.
 fn set_state(values: &Values, variables: &mut Variables, report: &mut Report) {
     match values.get("initial_cluster_state") {
         Some((state, position)) if state == "existing" => {
             if variables.values.contains_key("ETCD_DISCOVERY") {
                 variables.set("ETCD_INITIAL_CLUSTER_STATE", Some(state.clone()), *position);
             } else if variables.values.contains_key("ETCD_PEERS") {
+                // No variable is needed here. `set_peers` leaves this host out of `ETCD_PEERS`, and
+                // a host that is missing from its own peer list never creates a cluster.
                 let message = "unless the members have this host in their own initial-cluster, it needs their secret \
                                to join: /etc/credstore/etcd.peer-secret on all hosts";
                 report.note(*position, message);
@@ -307,9 +306,8 @@ fn set_peers(values: &Values, variables: &mut Variables, report: &mut Report) {
         }
     };
 
-    // `initial-cluster` may list several peer URLs for a member, but the member advertises only
-    // one. Select it with `choose`, as `set_addresses` does, so that the list has the URL that the
-    // member will advertise.
+    // `initial-cluster` can list several peer URLs for a member. Keep the one that the member will
+    // advertise, by making the same choice as `set_addresses`.
     let members = members.map(|(name, urls)| (name.to_owned(), choose(&urls.join(","), PEER_PORT)));
     let members: InitialCluster<String> = members.collect();
     if is_proxy(values) {

@@ -9,8 +9,8 @@ use crate::util::nearest::nearest;
 use crate::yaml::node::{Entry, Located, Node, Value};
 use crate::yaml::report::{Position, Report, quoted};
 
-/// The hook settings for which a misspelled name is an error, whereas other unknown settings are
-/// ignored. Ignoring one of these could make a command run as root, or leave a file world-readable.
+/// The security settings of a hook. A misspelling of these names is an error, because ignoring the
+/// setting could make a command run as root, or leave a file world-readable.
 const RESTRICTIONS: [&str; 3] = ["user", "mode", "owner"];
 
 /// A hook defined by one item of the document's `coreos.exec-watch` list.
@@ -168,9 +168,8 @@ fn setting(shape: Shape, entry: &Entry<'_>, what: &str, report: &mut Report) -> 
         }
         Shape::Text | Shape::Texts | Shape::Command | Shape::Number | Shape::Mode => {
             let text = entry.text(what, report)?;
-            // Keep an unquoted mode without a leading zero, such as `644`, as a number, so that the
-            // hook's validation rejects it. Such a mode is a mistake: YAML reads it as decimal, but
-            // file modes are octal.
+            // An unquoted `644` is a mistake for `0644`: YAML reads it as decimal, but file modes
+            // are octal. Pass it on as a number, which the hook's validation rejects.
             let is_decimal = matches!(shape, Shape::Mode)
                 && node.plain().is_some_and(|mode| !mode.starts_with('0'));
             let is_numeric = is_decimal || matches!(shape, Shape::Number);

@@ -50,10 +50,10 @@ pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
             continue;
         }
 
-        // Look for etcd options that were put at the top level by mistake. Skip `proxy` and entries
-        // whose value is a mapping, because those may belong to other tools. Check `etcd-roles`
-        // even if it is a mapping, because it is this program's own section.
+        // Look for etcd options that were put at the top level by mistake. Skip mappings and
+        // `proxy`, which could belong to other tools.
         let may_be_option = !entry.value.is_map() && entry.name != "proxy";
+        // `etcd-roles` is a mapping too, but no other tool uses that name.
         if may_be_option || entry.name == "etcd_roles" {
             search.check_key(entry);
         }
@@ -116,10 +116,11 @@ impl Search<'_> {
             // Skip `etcd-roles`: its keys are arbitrary role names, and its own parser already rejects unknown settings.
             "etcd_roles" => {}
             // `coreos.etcd2` is ignored if the document also has `coreos.etcd`, so check it for
-            // security settings that would be lost. Skip the certificate options, because
-            // `refuse_ignored_tls` reports those.
+            // security settings that would be lost.
             "etcd2" if section.value.is_map() => {
                 for entry in section.value.quiet_entries() {
+                    // Certificate options are not listed, because `refuse_ignored_tls` reports
+                    // them.
                     if matches!(entry.name.as_str(), "tls" | "secret" | "join_token") {
                         self.check_key(&entry);
                     }

@@ -152,8 +152,8 @@ fn check_item(item: &Node, report: &mut Report) {
     }
 }
 
-/// Reports etcd configuration and credential files that the document describes but would not write, for example because of
-/// wrong indentation. Searches below `node` for `path` keys whose file is not in `written`.
+/// Reports etcd configuration and credential files that the document describes but would not write,
+/// for example because of wrong indentation. `written` lists the paths that it does write.
 fn check_paths(root: &Node, node: &Node, written: &[Located<String>], report: &mut Report) {
     let entries = node.nested_entries();
     // Check only mappings that look like a file item, because other tools' sections may mention the same paths.
@@ -204,8 +204,8 @@ fn find_intended_path(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let meant = paths.find(|path| {
         path.len().abs_diff(given.len()) <= 1 && strsim::osa_distance(path, given) <= 1
     })?;
-    // Do not treat `given` as a typo if it also appears after a colon in the document, as in
-    // `LoadCredential=NAME:PATH`. A drop-in probably loads the credential from that path.
+    // Accept a near miss as deliberate if the document also mentions it after a colon, as in
+    // systemd's `LoadCredential=NAME:PATH`. The credential is then probably loaded from that path.
     (meant == given || !has_text(root, &format!(":{given}"))).then_some(meant)
 }
 

@@ -255,9 +255,10 @@ pub(super) fn fleet(node: &Node, variables: &mut Variables, report: &mut Report)
     }
 }
 
-/// Returns the first systemd specifier in `text`, such as `%H`, so that the caller can warn that it
-/// will not be expanded. Old cloud-configs may rely on the expansion, because coreos-cloudinit
-/// passed specifiers to systemd unescaped.
+/// Returns the first systemd specifier in `text`, such as `%H`.
+///
+/// Specifiers deserve a warning: they were expanded under coreos-cloudinit, but are taken literally
+/// here.
 fn find_specifier(text: &str) -> Option<&str> {
     let mut rest = text;
     while let Some(at) = rest.find('%') {

@@ -145,13 +145,13 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
             .any(|peer| peer.is_same_endpoint(address))
     };
 
-    // This host may be its cluster's only member. The new options (`next`) then describe the same
-    // cluster only if they make the other hosts join this host. Hosts join the listed peer with the
-    // lowest address (`founder`), so check that `founder` is this host.
+    // If this host is its cluster's only member, the new options must make the other hosts join it.
+    // Otherwise they describe a different cluster.
     if member.is_alone {
         let is_static_list = get(next, "ETCD_CLUSTER_SIZE")
             .or(get(next, "ETCD_INITIAL_CLUSTER"))
             .is_some();
+        // Hosts join the listed peer whose address sorts first.
         let founder = listed.iter().min_by_key(|address| address.to_string());
         let is_founder = founder.is_some_and(is_member) && (is_static_list || listed.len() == 1);
         return !is_founder;

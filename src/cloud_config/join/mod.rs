@@ -47,9 +47,8 @@ pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Resul
         return Err(Refusal::NoOptions);
     }
 
-    // Refuse invalid etcd options here, because an operator runs `--join` by hand and will see the
-    // error. At boot, `etcd-cloudinit` instead passes invalid options on to the daemon, so that the
-    // error shows up in the failed daemon's status.
+    // Refuse invalid etcd options now, instead of letting the daemon fail on them as it would at
+    // boot. An operator runs `--join` by hand, and will see the error.
     let findings = report.findings();
     if findings
         .iter()

@@ -19,10 +19,6 @@ pub(crate) struct Announcements<'a> {
 impl Plan {
     /// Sets up the requested `etcd-announce@` units and removes obsolete ones. `units` are the
     /// items of `coreos.units`.
-    ///
-    /// The `ANNOUNCE_RECORD` file lists the announcers that were set up, so that a later run can
-    /// remove them. An announcer is listed before its files are written, and stays listed until
-    /// they are removed. An interrupted run therefore leaves no unlisted files.
     pub(super) fn add_announcements(&mut self, announcements: &Announcements<'_>, units: &[Unit]) {
         let Announcements { wanted, earlier } = announcements;
         let is_wanted = |name: &String| wanted.iter().any(|item| item.name == *name);
@@ -30,6 +26,8 @@ impl Plan {
             self.remove_announcer(name, units);
         }
 
+        // Record the announcers' names, so that a later run can remove them. Do this between the
+        // removals and the additions, so that an interrupted run leaves no unrecorded files.
         let path = String::from(ANNOUNCE_RECORD);
         if !wanted.is_empty() {
             let names: String = wanted.iter().map(|item| item.name.clone() + "\n").collect();

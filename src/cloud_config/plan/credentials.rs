@@ -17,9 +17,7 @@ use crate::config::validate::proxy::parse_mode;
 const SERVICE: &str = "etcd.service";
 
 impl Plan {
-    /// Plans the changes to the systemd credential files. Writes a credential if its file is
-    /// missing or its value in the document has changed. Removes a credential that is no longer in
-    /// the document.
+    /// Plans to write and remove systemd credential files, so that they match the document.
     ///
     /// Keeps a file that an operator has replaced, unless the document gives the credential a new
     /// value.
@@ -84,11 +82,10 @@ impl Plan {
         }
     }
 
-    /// Plans to overwrite `DOCUMENT`, the host's copy of the cloud-config, with `embedded`, the
-    /// current version from the user-data.
+    /// Plans to update the host's copy of the cloud-config to `embedded`, the version in the
+    /// current user-data. cloud-init writes that copy only once, so it would otherwise go stale.
     ///
-    /// cloud-init writes the copy only once, so `etcd-cloudinit.service` would otherwise miss later
-    /// changes to the user-data. A copy that was edited or removed on the host is left alone.
+    /// A copy that was edited or removed on the host is left alone.
     pub(in crate::cloud_config) fn update_copy(
         &mut self,
         embedded: &str,
@@ -132,16 +129,14 @@ impl Plan {
     }
 }
 
-/// Returns `Some` if the credential `name` must be removed from the host. The value is the document
-/// position at which to warn about the removal.
-///
-/// A credential is removed if the document has `coreos.etcd` but omits the credential. A member's
-/// peer secret is kept even then, so that an operator can delete the secret from the user-data
-/// after the first boot.
+/// Checks whether the credential `name` must be removed from the host, because the document has
+/// `coreos.etcd` but omits the credential. If so, returns the position to use for a warning.
 fn find_removal_position(document: &Document, name: &str) -> Option<Position> {
     let values = &document.etcd.values;
     let proxy = values.get("ETCD_PROXY");
     let is_worker = proxy.is_some_and(|mode| matches!(parse_mode(&mode.value), Ok(Some(_))));
+    // Never remove a member's peer secret, so that an operator can delete it from the user-data
+    // after the first boot.
     let is_dropped = document.etcd.is_set
         && !document.credentials.contains_key(name)
         && (name != PEER_SECRET || is_worker);

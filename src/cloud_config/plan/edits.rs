@@ -54,6 +54,8 @@ impl Plan {
                 .recorded
                 .iter()
                 .find(|(name, _)| paths::hook(name) == path);
+            // The content that an earlier run recorded for this file. Releases older than 0.3.0
+            // recorded nothing for `write_files` entries.
             let written = generated.map(|(_, content)| content).or(earlier.get(&path));
             let existing = read_file(&path);
             match existing.as_deref().map(strip_header) {
@@ -62,11 +64,9 @@ impl Plan {
                 // Do not restart the hooks, because only the header comment differs.
                 Some(current) if current == new => file.notify = Notify::Nothing,
                 Some(current) if written.is_some_and(|written| written == current) => {}
-                // The file was edited on this host. Keep the edit if the cloud-config still has the
-                // content that an earlier run wrote (`written`).
-                //
-                // Also keep the edit if the file comes from `write_files` (`is_listed`) and
-                // `written` is `None`, because releases older than 0.3.0 did not record such files.
+                // The file was edited on this host. Keep the edit if the cloud-config's version is
+                // unchanged. For a `write_files` entry without a record, assume that it is
+                // unchanged.
                 Some(_)
                     if written.map_or(is_listed, |written| is_same(written, new, addresses)) =>
                 {

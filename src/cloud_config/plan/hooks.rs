@@ -17,19 +17,16 @@ const HOOKS_SERVICE: &str = "etcd-hooks.service";
 const OPT_IN_HEADER: &str = "# Written by etcd-cloudinit at each boot. Change coreos.hooks-from in the cloud-config instead.\n";
 
 impl Plan {
-    /// Writes the document's hooks, and removes the hooks that were deleted from the document.
-    ///
-    /// The steps are ordered so that `HOOK_RECORD`, the record of generated hooks, stays correct if
-    /// the run is interrupted:
-    ///
-    /// - A new hook is recorded before its file is written.
-    /// - A deleted hook stays recorded until its file is removed.
-    /// - A changed hook keeps its old recorded content until its file is replaced. Otherwise the
-    ///   next run would mistake the old file for a local edit.
+    /// Plans to write the cloud-config's hooks, and to remove the hooks that were deleted from it.
+    /// Also updates `HOOK_RECORD`, the file that lists the generated hooks.
     pub(super) fn add_hooks(&mut self, hooks: &HookChanges, recorded: &BTreeMap<String, String>) {
         let notify = || Notify::Service(String::from(HOOKS_SERVICE));
+        // Record both old and new hooks before touching their files, so that an interrupted run
+        // leaves no generated file unrecorded.
         let mut before = [hooks.write.as_slice(), &hooks.remove].concat();
         for hook in &mut before {
+            // Keep the old content on record for now. After an interruption, the next run would
+            // otherwise mistake the old file for a local edit.
             if let Some(content) = recorded.get(&hook.name) {
                 hook.content.clone_from(content);
             }
@@ -48,6 +45,7 @@ impl Plan {
             self.steps.push(Step::Remove { path, notify });
         }
 
+        // Bring the record up to date only after the files have changed.
         if !hooks.write.is_empty() {
             if before != hooks.write {
                 self.write_record(&hooks.write);

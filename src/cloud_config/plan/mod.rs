@@ -68,15 +68,14 @@ pub(super) fn plan_with(
 
 /// Keeps only the last write of each path, so that a repeated run does not change a file and then
 /// change it back.
-///
-/// Keeps both writes of `HOOK_RECORD`, the list of generated hooks. That list is written before and
-/// after the hook files, so that it stays complete if the run is interrupted.
 fn keep_last_writes(plan: &mut Plan) {
     let mut later: BTreeSet<String> = BTreeSet::new();
     let mut kept = Vec::new();
     for step in std::mem::take(&mut plan.steps).into_iter().rev() {
         match &step {
             Step::Write(file) => {
+                // Keep both writes of the list of generated hooks. It is written before and after
+                // the hook files, so that it stays complete if the run is interrupted.
                 if file.path != HOOK_RECORD && !later.insert(file.path.clone()) {
                     continue;
                 }

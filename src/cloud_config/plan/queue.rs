@@ -52,18 +52,16 @@ pub struct Remaining {
     /// The commands in the order in which to run them: units are enabled and systemd is reloaded
     /// before any unit is started or stopped.
     pub commands: Vec<Command>,
-    /// The systemctl commands issued since boot, as `(verb, unit)` pairs. They are saved so that a
-    /// later run of `etcd-cloudinit` does not repeat a command for an unchanged unit.
+    /// The systemctl commands issued since boot, so that a later run need not repeat them.
     ///
-    /// Each pair comes with its index in `commands`, or `None` if an earlier run issued it.
-    /// `queued_except` uses the index to leave out the commands that have failed.
+    /// Each entry is `((verb, unit), index)`. The index points into `commands`, and is `None` if an
+    /// earlier run issued the command.
     pub queued: Vec<((String, String), Option<usize>)>,
 }
 
 impl Remaining {
-    /// Returns the `(verb, unit)` pairs to save, so that later runs know which systemctl commands
-    /// were already issued. Omits the failed commands, whose indices in `commands` are given by
-    /// `failed`.
+    /// Returns the `(verb, unit)` pairs of the systemctl commands that were issued successfully
+    /// since boot. `failed` holds indices into `commands`.
     pub fn queued_except(&self, failed: &BTreeSet<usize>) -> BTreeSet<(String, String)> {
         let succeeded =
             |command: &Option<usize>| command.is_none_or(|index| !failed.contains(&index));
@@ -72,12 +70,8 @@ impl Remaining {
     }
 }
 
-/// Returns the systemctl commands that enable, start, stop and restart units, in order.
-///
-/// - Starts, stops and restarts use `--no-block`. Waiting could deadlock, because systemd starts
-///   the units only after this program has finished.
-/// - A running unit whose files changed is restarted instead of started.
-/// - A command that an earlier run has issued is repeated only if the unit's files changed.
+/// Returns the systemctl commands that enable, start, stop and restart units, in order. A command
+/// that an earlier run has issued is repeated only if the unit's files changed.
 pub fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
     let mut commands = Vec::new();
     let mut reload = changes.reload;
@@ -103,6 +97,8 @@ pub fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
     for service in &plan.services {
         let mut index = None;
         if let Some(verb) = choose_verb(service, changes) {
+            // Use `--no-block`. Waiting could deadlock, because systemd starts the units only after
+            // this program has finished.
             let words = ["systemctl", verb.systemctl_word(), "--no-block"];
             index = Some(commands.len());
             commands.push(unit_command(words, &service.unit));
@@ -114,7 +110,8 @@ pub fn remaining_commands(plan: &Plan, changes: &Changes) -> Remaining {
     Remaining { commands, queued }
 }
 
-/// Returns the systemctl command that a unit needs in this run, if any.
+/// Returns the systemctl command that a unit needs in this run, if any. A running unit whose files
+/// changed is restarted instead of started.
 fn choose_verb(service: &Service, changes: &Changes) -> Option<Verb> {
     let changed = changes.changed.contains(&service.unit);
     let is_active = changes.active.contains(&service.unit);

@@ -99,9 +99,7 @@ pub(super) fn is_secret(name: &str) -> bool {
     name.ends_with("_PASSWORD")
 }
 
-/// Returns the unit settings that let `etcd.service` write to a custom data directory. They include
-/// an `ExecStartPre=` that creates the directory, because the directory's file system might not be
-/// mounted until the service starts.
+/// Returns the unit settings that let `etcd.service` create and write to a custom data directory.
 fn allow_data_directory(directory: &str) -> String {
     if !directory.starts_with('/') || Path::new(directory).starts_with(DATA_DIRECTORY) {
         return String::new();
@@ -110,6 +108,8 @@ fn allow_data_directory(directory: &str) -> String {
     let writable = quote::word(&format!("-{directory}"));
     // Escape `$` as well, because systemd expands variables in command lines.
     let path = quote::word(directory).replace('$', "$$");
+    // Create the directory when the service starts, because its file system might not be mounted
+    // before then.
     let create = r#"test -e "$$1" || install -d -m 0700 -o etcd -g etcd "$$1""#;
     format!("ExecStartPre=+/bin/sh -c '{create}' - {path}\nReadWritePaths={writable}\n")
 }

@@ -104,12 +104,12 @@ fn has_lost_document(given: &[u8], merged: &[u8]) -> bool {
 }
 
 /// Returns whether the user-data `text` appears to have a `write_files` item with the path
-/// [`DOCUMENT`]. Returns false for a script. If the user-data is a Jinja template, ignores
-/// everything from the first `{% if` on, because those lines may never be rendered.
+/// [`DOCUMENT`]. Returns false for a script.
 fn has_item(text: &[u8]) -> bool {
     let lines = text
         .split(|byte| *byte == b'\n')
         .map(String::from_utf8_lossy);
+    // Stop at the first Jinja conditional, because the lines after it might never be rendered.
     let mut lines = lines.take_while(|line| !line.contains("{% if") && !line.contains("{%- if"));
     let is_item = |line: &str| {
         line.contains("path:") && line.contains(DOCUMENT) && !line.trim_start().starts_with('#')

@@ -1,9 +1,4 @@
-//! Loads the cloud-config from a systemd credential. Uses cloud-init's user-data instead in two
-//! cases:
-//!
-//! - The credential is missing.
-//! - The credential was copied from the user-data earlier, and has not been edited on the host. The
-//!   user-data may have changed since the copy was made.
+//! Loads the cloud-config from a systemd credential, or else from cloud-init's user-data.
 
 use std::path::Path;
 
@@ -17,11 +12,8 @@ use crate::host::stderr;
 
 const NAME: &str = "etcd.cloud-config";
 
-/// Loads the cloud-config from the systemd credential, or from cloud-init's user-data if the
-/// credential is missing.
-///
-/// Also prefers the user-data if the credential is just an unedited copy that an earlier run took
-/// from the user-data. The copy may be stale, or incomplete because the user-data had a typo.
+/// Loads the cloud-config from the systemd credential. Uses cloud-init's user-data instead if the
+/// credential is missing, or is only an unedited copy of earlier user-data.
 ///
 /// # Errors
 ///
@@ -36,6 +28,8 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     let user_data = cloud_init::load(root);
     let record = std::fs::read_to_string(root.join(DOCUMENT_RECORD.trim_start_matches('/')));
     let is_copy = record.is_ok_and(|digest| digest == to_digest(&String::from_utf8_lossy(&bytes)));
+    // Prefer the user-data, because the copy could be stale, or incomplete after a typo. Keep using
+    // the copy if an operator has cleared the user-data.
     if is_copy && user_data.as_ref().is_ok_and(has_one_document) {
         return user_data;
     }
@@ -67,9 +61,6 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
 
 /// Returns whether the user-data configures etcd in exactly one place: a top-level `coreos`
 /// section, or a document embedded in `write_files`.
-///
-/// If so, `load` prefers the user-data to an unedited copy saved on the host. Returns false for
-/// empty user-data, so that the saved copy stays in use if an operator clears the user-data.
 fn has_one_document(user_data: &Loaded) -> bool {
     let bytes = user_data.bytes.as_deref().unwrap_or_default();
     if let Some(found) = embedded::extract(bytes) {
@@ -77,10 +68,7 @@ fn has_one_document(user_data: &Loaded) -> bool {
     }
 
     let text = String::from_utf8_lossy(bytes);
-    // No document could be extracted from `write_files`, so look for a top-level `coreos` section.
-    //
-    // Also accept a nested `coreos` section if the user-data mentions the path `DOCUMENT`. The
-    // `write_files` item for that path may be malformed, and the parser should run to report the
-    // mistake.
+    // Look for a top-level `coreos` section, or for signs of a malformed `write_files` entry for
+    // `DOCUMENT`. The malformed entry counts, so that the parser gets to report the mistake.
     text.contains("\ncoreos:") || text.contains(DOCUMENT) && embedded::has_section(bytes)
 }

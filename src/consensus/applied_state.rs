@@ -85,8 +85,10 @@ pub enum Role {
 }
 
 impl AppliedState {
-    /// Creates the state of a member that starts as a follower in `term`, with the `store` decoded from `snapshot`. `now` is
-    /// the monotonic time since `origin`.
+    /// Creates the state of a member that starts as a follower in `term`.
+    ///
+    /// `snapshot` describes the snapshot that `store` was loaded from. `now` is the monotonic time
+    /// since `origin`.
     pub fn new(
         store: Store,
         snapshot: &SnapshotMeta,

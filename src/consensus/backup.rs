@@ -40,10 +40,9 @@ impl Backup {
 
     /// Returns the total length and the chunks of the snapshot file as the v3 API sends it, with
     /// padding and a SHA-256 checksum appended.
-    ///
-    /// Each v3 response states how many bytes remain, so the length must be known in advance. The
-    /// store is therefore encoded twice: once to measure it, and once to produce the chunks.
     pub(crate) fn pieces_with_digest(&self) -> (usize, impl Iterator<Item = Bytes>) {
+        // Encode the store an extra time just to measure it, because each v3 response must state
+        // how many bytes remain.
         let length = self.pieces().map(|piece| piece.len()).sum();
         (length_with_digest(length), append_digest(self.pieces()))
     }

@@ -19,17 +19,19 @@ pub use crate::compat::driver::Change;
 /// A change of the membership or of the cluster's settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ClusterChange {
-    /// Admit a new member as a learner, which becomes a voter once it has caught up. If a dead
-    /// member has the same name, replace it in the same log entry. If the requester is already a
-    /// member, update its name and addresses instead.
+    /// Admit a new member as a learner, which becomes a voter once it has caught up. There are two
+    /// special cases:
+    ///
+    /// - A dead member has the same name. It is replaced in the same log entry.
+    /// - The requester is already a member. Only its name and addresses are updated.
     Join(JoinRequest),
     /// Admit a host like [`Self::Join`], using a join permit: a reservation of the given member id
     /// for the host's peer URL.
     JoinByPermit(JoinRequest, MemberId),
     /// Check whether the member may join, without changing anything.
     MayJoin(JoinRequest),
-    /// Complete the join of a learner that has caught up: delete its join permit, which reserved
-    /// its member ID, and make it a voter. It stays a learner if an operator asked for that.
+    /// Complete the join of a learner that has caught up, and delete its join permit. The learner
+    /// becomes a voter, unless an operator explicitly added it as a learner.
     Promote(MemberId),
     /// Remove a member, dead or alive. A leader that is to be removed transfers leadership first.
     Remove(MemberId),
@@ -173,8 +175,8 @@ fn decide_admission(
     store: &Store,
     liveness: &Liveness,
 ) -> Result<Admission, Refusal> {
-    // Reject a joining member whose name is taken by an enrolled host. If an existing member has
-    // that name too, allow the request: it changes that member's address or replaces the member.
+    // A new member must not take the name of an enrolled host. Allow a name that a member already
+    // has, so that this member can still change its address or be replaced.
     let name = &request.member.name;
     if store.hosts().get(name).is_some() && !store.has_member_named(name) {
         return Err(Refusal::conflict(format!(
@@ -199,14 +201,13 @@ fn decide_admission(
     admit(request, &state)
 }
 
-/// Plans the promotion of a learner that has caught up.
-///
-/// A member that was explicitly added as a learner is not promoted automatically. The plan instead
-/// records that it has finished joining, and now waits for an operator to promote it (`Hold`).
+/// Plans the promotion of a learner that has caught up. A member that was explicitly added as a
+/// learner stays one until an operator promotes it.
 fn plan_caught_up(id: MemberId, store: &Store, configuration: &Configuration) -> Plan {
     let steps = vec![Step::AddVoter(id.get())];
     match (store.permit(id), store.stays_learner(id)) {
         _ if !configuration.learners.contains(&id.get()) => Plan::Nothing,
+        // `Hold` ends the join permit without promoting the learner.
         (Some(_), true) => Plan::ChangePermits(PermitChange::Hold(id), Vec::new()),
         (None, true) => Plan::Nothing,
         (None, false) if !store.is_forming() => Plan::Propose(Command::Tick, steps),

@@ -90,9 +90,8 @@ impl Handle {
     /// Submits an encoded v3 command at once, even if the returned future is never polled. Fails in
     /// the same cases as [`Handle::write_v2`].
     ///
-    /// A command that times out may still be applied later. If the channel `overdue` is given, such
-    /// a timeout is sent there, and the future keeps waiting for the result. The caller can then
-    /// undo a command that is applied late.
+    /// A command that times out may still be applied. Pass `overdue` to learn its result, for
+    /// example to undo it. The timeout then goes to that channel, and the future keeps waiting.
     pub(crate) fn write_v3(
         &self,
         command: Bytes,
@@ -148,8 +147,8 @@ impl Handle {
         self.shared.stop_delays.closed().await;
     }
 
-    /// Requests a leadership transfer to `member`, without retrying. On the leader, `member` may be
-    /// any voter. On a follower, it must be that follower.
+    /// Requests a leadership transfer to `member`, without retrying. The leader can name any voter,
+    /// but a follower can name only itself.
     pub(crate) fn request_leader(&self, member: MemberId) {
         submit(&self.inputs, DriverRequest::TransferLeadership(member));
     }
@@ -219,8 +218,7 @@ impl Handle {
     }
 
     /// Searches the event history on the caller's thread, so that a long scan does not block the
-    /// Raft driver. Returns `None` if `since` is recent. The scan is then short, and is left to the
-    /// driver.
+    /// Raft event loop. Returns `None` if the scan is short enough to leave to that loop.
     fn search_history(
         &self,
         interest: &Interest,

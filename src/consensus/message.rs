@@ -107,9 +107,9 @@ pub struct RaftMessage {
     pub commit_term: u64,
     /// In a response: whether the request is rejected.
     ///
-    /// In a heartbeat: whether the leader is refusing reads and writes because it cannot reach a
-    /// majority of the voters. Unlike Raft's own quorum, this majority also counts the cluster's
-    /// initial voters that have not joined yet.
+    /// In a heartbeat: whether the leader is refusing reads and writes for lack of a majority. This
+    /// can happen even though Raft has a quorum, because the leader also counts initial voters that
+    /// have not joined yet.
     pub reject: bool,
     /// In a rejected append: the highest index at which the follower's log may match the leader's.
     pub reject_hint: u64,

@@ -117,20 +117,18 @@ impl Metrics {
         self.unsynced_since.set(encode_time(since));
     }
 
-    /// Records whether, and since when, the leader cannot reach a majority of all voters. Unlike
-    /// Raft's quorum, this also counts the cluster's initial voters that have not joined yet.
-    /// Without that majority, the leader serves no clients, to prevent split brain.
+    /// Records whether the leader reaches too few voters to serve clients. Repeated calls during
+    /// one outage keep its start time.
     pub(super) fn set_quorum_lost(&self, is_lost: bool, now: Duration) {
         let since = is_lost.then(|| self.quorum_lost_since().unwrap_or(now));
         self.quorum_lost_since.set(encode_time(since));
     }
 
-    /// Returns when the leader became unable to reach enough voters to serve clients, or `None` if
-    /// it reaches enough.
+    /// Returns when the leader stopped serving clients for lack of a majority, or `None` if it has
+    /// not stopped.
     ///
-    /// This applies only while some of the cluster's initial voters have not joined. Raft's quorum
-    /// ignores those voters. To prevent split brain, the leader needs a majority of all voters,
-    /// joined or not.
+    /// This happens only while some initial voters have not joined. For example, if two of five
+    /// have joined, Raft elects a leader, but serving clients would risk split brain.
     pub(crate) fn quorum_lost_since(&self) -> Option<Duration> {
         let nanos = self.quorum_lost_since.get().checked_sub(1);
         nanos.map(Duration::from_nanos)

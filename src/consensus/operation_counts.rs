@@ -37,8 +37,8 @@ impl ApplyTimer {
         Some(Instant::now())
     }
 
-    /// Returns how long the operation took. Only a sample of the puts is timed. For any other put,
-    /// `started` is `None`, and the result is the duration of the last timed put.
+    /// Returns how long the operation took. `started` is the result of `start`. For a put that was
+    /// not timed, returns the duration of the last timed put.
     pub(super) fn stop(&mut self, operation: &Operation, started: Option<Instant>) -> Duration {
         let Some(started) = started else {
             return self.last_put;

@@ -11,8 +11,8 @@ pub(super) const HEARTBEAT_TICKS: u32 = 50;
 /// Maximum bytes of entries in one append to a peer, unless a single entry is larger.
 const APPEND_BYTES_MAX: u64 = 1 << 20;
 
-/// The lowest limit on unacknowledged appends per follower. It applies to a follower that is far
-/// behind. `Pipeline::window` raises the limit for followers that keep up.
+/// The limit on unacknowledged appends to a follower that is far behind. Followers that keep up get
+/// a higher limit.
 pub(super) const APPENDS_IN_FLIGHT_MIN: usize = 4;
 
 /// Number of bytes that may be proposed and uncommitted; beyond that, proposals wait.
@@ -40,8 +40,10 @@ pub struct Settings {
     /// The number of times that the data directory has been opened. It is part of each command id,
     /// so that ids are unique across restarts.
     pub boot: u32,
-    /// A random start value below 2^39 for the IDs of this process's commands and reads. It keeps
-    /// IDs unique even if `boot` repeats, as after an old copy of the data directory is restored.
+    /// A random offset, below 2^39, for the IDs of this process's commands and reads.
+    ///
+    /// The boot count alone cannot keep IDs unique, because it repeats if an old copy of the data
+    /// directory is restored.
     pub first_number: u64,
     /// The time between two heartbeats of the leader, and between two calls of
     /// [`Core::tick`](super::core::Core::tick).

@@ -1,8 +1,8 @@
 //! Conversions between oxetcd's types and those of the raft crate.
 //!
-//! A membership entry carries its change in the `context` field, in oxetcd's own encoding.
-//! `to_raft_entry` leaves the entry's `data` field empty. The raft crate would decode that field,
-//! and untrusted bytes from peers must not reach the crate's decoder.
+//! Untrusted bytes from peers must not reach the raft crate's decoder, which parses the `data`
+//! field of membership entries. `to_raft_entry` therefore leaves `data` empty, and puts the
+//! membership change in `context`, in oxetcd's own encoding.
 
 use raft::eraftpb;
 use raft::prelude::{ConfState, MessageType};

@@ -8,11 +8,10 @@ use crate::consensus::message::{Forwarded, RaftKind, RaftMessage};
 use crate::store::codec;
 use crate::wal::Configuration;
 
-/// The maximum amount by which a message's term may exceed the local term. Even at ten elections a
-/// second, such a gap would take 19 days to arise.
+/// How far a message's term may be ahead of the local term. Without a limit, one message with the
+/// largest possible term would prevent all further elections, because terms never decrease.
 ///
-/// Terms never decrease, so without a limit one message with the largest possible term would
-/// prevent all further elections.
+/// Real elections would take 19 days to open such a gap, even at ten a second.
 const TERM_JUMP_MAX: u64 = 1 << 24;
 
 #[derive(Clone, Copy, Debug)]

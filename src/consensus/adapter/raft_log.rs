@@ -41,8 +41,10 @@ pub(crate) struct RaftLog {
 }
 
 impl RaftLog {
-    /// Creates the log from a recovered snapshot and the entries after it. When a snapshot replaces
-    /// log entries, `compact` keeps up to `trailing_entries` of them for lagging followers.
+    /// Creates the log from a recovered snapshot and the entries after it.
+    ///
+    /// `trailing_entries` is the maximum number of old entries that compaction keeps for lagging
+    /// followers.
     pub(crate) fn new(
         hard_state: HardState,
         snapshot: SnapshotMeta,

@@ -51,12 +51,10 @@ struct Difference {
 impl Difference {
     /// Records whether this member's store differs from another member's. Returns whether the
     /// CORRUPT alarm should be active.
-    ///
-    /// The alarm is cleared only after this process has seen `differs` change from true to false. A
-    /// false value alone is not enough, because after a restart `differs` is false until hashes are
-    /// compared again.
     fn note(&mut self, differs: bool, is_active: bool, now: Duration) -> bool {
         if !differs {
+            // Clear the alarm only if this process saw the mismatch end. After a restart, `differs`
+            // is false merely because no hashes have been compared yet.
             self.is_over |= self.since.take().is_some();
             return is_active && !self.is_over;
         }
@@ -108,9 +106,8 @@ impl Core {
     /// Proposes alarm changes, unless the same changes are already in flight.
     fn send_changes(&mut self, changes: Vec<(Alarm, bool)>, now: Duration) {
         if changes.is_empty() {
-            // The alarms are up to date, so forget the last proposal. If an operator later clears
-            // an alarm, this member may have to raise it again. A leftover `sent` would make that
-            // new proposal look as if it were already in flight.
+            // Forget the last proposal, so that an identical one is not skipped as a duplicate. One
+            // is needed if an operator clears an alarm whose cause persists.
             self.alarms.sent = None;
         }
         if changes.is_empty() || self.leader().is_none() {
@@ -170,8 +167,8 @@ impl Core {
             full.map(|(member, _)| member.get()).collect()
         });
 
-        // Record the time only if a transfer has begun, because it blocks further attempts for
-        // `TRANSFER_INTERVAL`. If no voter can take over, try again on the next tick.
+        // Start the `TRANSFER_INTERVAL` cooldown only if a transfer has begun. If no voter can take
+        // over, try again on the next tick.
         if self.transfer_leadership_if(|id, _| !full.contains(&id)) {
             self.alarms.transferred = Some(now);
         }

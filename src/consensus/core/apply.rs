@@ -47,8 +47,8 @@ pub(crate) struct ApplyOutcome {
     pub(crate) bytes: u64,
     /// Whether the member list or the Raft configuration (voters and learners) changed.
     pub(crate) members_changed: bool,
-    /// The log index and the result of the last store hashing in this batch, if any. Members hash
-    /// their stores every `hash_every` entries, and compare the hashes to detect divergence.
+    /// The last store hash computed in this batch, as `(log index, hash)`. Members compare these
+    /// hashes to detect divergence.
     pub(crate) hash: Option<(u64, u64)>,
 }
 
@@ -369,29 +369,27 @@ impl Applier {
         self.responses.push(Response::V2(sender, written));
     }
 
-    /// Sends the buffered responses and events. Call this after [`Applier::apply`], before any new
-    /// watch starts. A watch that started in between could get an event twice: from the store's
-    /// history, and from this buffer.
+    /// Sends the responses and watch events that [`Applier::apply`] has buffered.
+    ///
+    /// Call this before registering a new watch. The buffered events are already in the store's
+    /// history, so a watch that replays the history would otherwise receive them twice.
     pub(crate) fn deliver(&mut self) {
         if self.responses.is_empty() && self.events.is_empty() {
             return;
         }
 
         // Send responses first, so that they do not wait behind an event for thousands of watchers.
-        // The order is safe: watches are registered on this same thread, so a client cannot start
-        // one between a write's response and the delivery of its event.
         batch_wakeups(Waiter::Request, || {
             self.responses.drain(..).for_each(Response::send);
         });
+        // A client may react to its response by starting a watch. That watch cannot be registered
+        // before the events are sent here, because registration runs on this same thread.
         self.subscriptions.deliver(self.events.drain(..));
     }
 }
 
 /// Gives up leadership after this member's removal, because the raft crate does not support a
 /// leader outside its configuration. Asks a remaining voter to campaign.
-///
-/// This member keeps voting. Members that have not applied the removal yet still count it as a
-/// voter, and may need its vote to elect a leader.
 fn step_down(raft: &mut RawNode<RaftLog>) {
     let raft = &mut raft.raft;
     if raft.state != StateRole::Leader {
@@ -406,6 +404,8 @@ fn step_down(raft: &mut RawNode<RaftLog>) {
         raft.send_timeout_now(best);
     }
 
+    // Stay on as a follower that still votes. Members that have not applied the removal yet may
+    // need this member's vote to elect a leader.
     raft.become_follower(raft.term, raft::INVALID_ID);
 }
 
@@ -415,9 +415,10 @@ fn lock(applied: &RwLock<AppliedState>) -> RwLockWriteGuard<'_, AppliedState> {
         .unwrap_or_else(std::sync::PoisonError::into_inner)
 }
 
-/// Unwraps a decoded Raft log entry. Decoding fails if this member's release is too old or its
-/// memory is faulty. The function then panics, because skipping the entry would make this store
+/// Unwraps a decoded Raft log entry, or panics. Skipping the entry instead would make this store
 /// diverge from the other members' stores.
+///
+/// Decoding fails if this member's release is too old or its memory is faulty.
 fn expect_valid<T, E: std::fmt::Display>(result: Result<T, E>, index: u64) -> T {
     result.unwrap_or_else(|error| panic!("cannot decode the committed entry {index}: {error}"))
 }

@@ -46,21 +46,19 @@ impl Clock {
         }
     }
 
-    /// Adjusts this clock to `reading`, a timestamp sent by the leader of `term`.
-    ///
-    /// In a new term, adopts `reading` even if this clock is ahead of it, as can happen after a
-    /// restart. Key deadlines follow the leader's clock, so if this clock stayed ahead and this
-    /// member became leader, keys would expire early.
-    ///
-    /// Within a term, a `reading` that is behind this clock usually just means a delayed message.
-    /// The clock is then set back only slightly, enough to correct drift.
+    /// Adjusts this clock to `reading`, a timestamp sent by the leader of `term`. This can set the
+    /// clock back.
     pub fn follow(&mut self, term: u64, reading: ClusterTime, now: Duration) {
         if term < self.term {
             return;
         }
 
+        // In a new term, adopt the leader's time as it is. A clock that stayed ahead, as it can be
+        // after a restart, would expire keys early if this member became leader.
         let mut reading = reading;
         if term == self.term {
+            // Within a term, an old `reading` usually just means a delayed message. Set the clock
+            // back only enough to correct drift.
             let back = now.saturating_sub(self.taken) / SETBACK_DIVISOR;
             let back = u64::try_from(back.as_nanos()).unwrap_or(u64::MAX);
             let least = self.read(now).as_nanos().saturating_sub(back);

@@ -76,12 +76,11 @@ impl Core {
         }
 
         if is_stalled && self.leads() {
-            // This leader's disk has stalled. Transfer leadership to a voter that has synced more
-            // of the log, and so has a faster disk.
-            //
-            // The kernel's I/O counters can show a stall (`is_stuck`) even if this leader has
-            // synced its whole log. No voter can be ahead then, so accept any voter.
+            // Transfer leadership to a voter that has synced more of the log, and so has a faster
+            // disk.
             let log = &self.raft.raft.raft_log;
+            // The kernel can report a stuck disk even though the whole log is synced. No voter can
+            // be ahead then, so pass 0, which accepts any voter.
             let is_idle = self.disk.is_stuck && log.persisted == log.last_index();
             let beyond = if is_idle { 0 } else { log.persisted };
             self.transfer_leadership_beyond(beyond);

@@ -30,13 +30,9 @@ impl Core {
             let unapplied = self.find_unapplied(from);
             last = last.max(unapplied.last().copied());
             self.applier.with_store(|store| {
-                // From cluster version 4 on, also drop retries of commands that are already
-                // applied.
-                //
-                // Below version 4, the follower may run an older release that needs the retry to be
-                // appended. That release responds to a client only when it sees the command in the
-                // Raft log, and it never sees the original entry if it catches up through a
-                // snapshot.
+                // Below cluster version 4, keep retries of applied commands. A follower on an older
+                // release answers its client only when it sees the command in the log. If it caught
+                // up through a snapshot, it missed the original entry and needs the retry.
                 let is_applied =
                     |id| store.version() >= ClusterVersion::V4 && store.has_applied(id);
                 commands.retain(|command| {

@@ -96,25 +96,21 @@ impl Core {
 
     /// Returns whether to pass a vote request to the raft crate. A request is dropped only to
     /// prevent a split vote.
-    ///
-    /// A split vote can occur if this member and the sender both request pre-votes, and their logs
-    /// are equally up to date. If the sender has the higher id, this member abandons its campaign.
-    /// If this member has the higher id, it drops the sender's requests for half an election
-    /// timeout.
     pub(super) fn may_see_vote_request(&mut self, from: MemberId, message: &RaftMessage) -> bool {
         let local_last = self.last_entry();
         let raft = &mut self.raft.raft;
+        // Two members that campaign at once with equally recent logs could split the vote.
         let is_tie = message.kind == RaftKind::PreVote
             && raft.state == StateRole::PreCandidate
             && (message.log_term, message.index) == local_last;
 
+        // The higher id wins a tie. If that is the sender, abandon this member's campaign.
         if is_tie && from > self.settings.member {
             raft.become_follower(raft.term, INVALID_ID);
             return true;
         }
 
-        // If there is a tie at this point, this member has the higher id and wins. Drop the
-        // sender's pre-vote request, but only during the first half of the election timeout. The
+        // If this member won a tie, drop the request, but only for half an election timeout. The
         // sender can then still be elected if this member's campaign stalls.
         !is_tie || raft.election_elapsed > self.settings.election_ticks / 2
     }

@@ -11,9 +11,9 @@ use super::Core;
 use crate::store::mvcc::{Keyspace, Revision};
 use crate::store::{ClusterTime, Store};
 
-/// The fraction of the quota (1/64) that the v3 history must exceed before it is compacted to free
-/// space. This threshold keeps a nearly full store from being compacted after every write. For a
-/// large quota, the threshold is capped at half of `LAG_BYTES`.
+/// The divisor that gives the smallest v3 history worth compacting for space: 1/64 of the quota,
+/// capped at half of `LAG_BYTES`. Without a minimum, a nearly full store would be compacted after
+/// every write.
 const QUOTA_SHARE_MIN: u64 = 64;
 
 /// The maximum bytes of old key versions that do not count towards the quota. This allowance lets
@@ -84,11 +84,8 @@ impl Core {
         }
     }
 
-    /// Returns how many `Maintain` log entries to propose. Each entry frees one batch of the key
-    /// versions that a compaction has made obsolete.
-    ///
-    /// Normally returns 1. While obsolete versions remain, adds enough entries to free twice as
-    /// many versions as were written since the last call, so that freeing outpaces any write rate.
+    /// Returns how many `Maintain` log entries to propose, normally 1. Each entry frees one batch
+    /// of the key versions that a compaction has made obsolete.
     pub(super) fn count_steps(&mut self) -> usize {
         let (behind, revision) = self.applier.with_store(|store| {
             let keyspace = store.keyspace();
@@ -99,15 +96,15 @@ impl Core {
         });
 
         self.maintained_revision = Some(revision);
+        // While obsolete versions remain, free twice as many as were written since the last call,
+        // so that freeing outpaces any write rate.
         1 + 2 * behind
     }
 
-    /// Returns the store size to compare with the quota.
-    ///
-    /// Up to [`LAG_BYTES`] of old v3 key versions are not counted, because the leader's default
-    /// compaction may be about to free them. A leader with a configured history retention
-    /// (`keeps_history`) skips that compaction, so it counts the full size.
+    /// Returns the store size to compare with the quota. Excludes up to [`LAG_BYTES`] of old v3 key
+    /// versions, if automatic compaction might be about to free them.
     pub(super) fn count_quota_bytes(&self, store: &Store) -> u64 {
+        // A history retention on the leader turns that compaction off, so count the full size.
         let is_kept = self.keeps_history && self.leads();
         let allowance = if is_kept { 0 } else { LAG_BYTES };
         (store.size().bytes - store.keyspace().past_bytes().min(allowance)) as u64

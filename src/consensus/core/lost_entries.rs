@@ -33,10 +33,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(60);
 /// tracks what the peers have reported as committed.
 #[derive(Default)]
 pub(super) struct KnownEntries {
-    /// The term and index of the last entry known to be committed.
-    ///
-    /// The term may be too low if this member has lost that entry. The leader's heartbeat reveals
-    /// only the entry's index, so the term of the last local entry is used instead.
+    /// The term and index of the last entry known to be committed. The term can be too low if this
+    /// member has lost that entry.
     committed: (u64, u64),
     /// The time until which this member does not vote, after it found a torn WAL record at startup
     /// (see `ABSTENTION_TIMEOUTS`).
@@ -59,13 +57,11 @@ impl Core {
         }
     }
 
-    /// Returns whether this member's Raft log has all entries that are known to be committed. The
-    /// member may start an election only if it does.
-    ///
-    /// If the member found a torn WAL record at startup, it may have lost entries without knowing.
-    /// This function then returns false for a while, to give peers time to report which entries
-    /// were committed.
+    /// Returns whether this member's Raft log has all entries that are known to be committed, which
+    /// is required to start an election.
     pub(super) fn is_log_whole(&self) -> bool {
+        // After a torn WAL record at startup, entries could be missing unnoticed. `abstains` gives
+        // the peers time to report their commit index.
         self.last_entry() >= self.known_entries.committed && !self.abstains()
     }
 
@@ -138,16 +134,18 @@ impl Core {
         self.known_entries.committed = self.known_entries.committed.max(committed);
     }
 
-    /// Asks the leader to resend entries if the local log ends before the heartbeat's commit index.
-    /// The leader caps that index at what this member has acknowledged, so a shorter log means that
-    /// entries were lost.
+    /// Asks the leader to resend entries if `heartbeat` shows that this member has lost some.
     fn report_lost_entries(&mut self, from: MemberId, heartbeat: &mut RaftMessage) {
         let (last_term, last) = self.last_entry();
+        // The leader caps this index at what this member has acknowledged, so a shorter log means
+        // that entries were lost.
         let acknowledged = heartbeat.commit;
         if heartbeat.term < self.term() || acknowledged <= last {
             return;
         }
 
+        // The heartbeat does not give the lost entry's term, so use the last local entry's term as
+        // a lower bound.
         let lost = (last_term, acknowledged);
         if self.known_entries.committed < lost {
             self.known_entries.committed = lost;
@@ -179,13 +177,8 @@ impl Core {
         }
     }
 
-    /// Checks whether a follower has rejected an append because it lost entries that it had
-    /// acknowledged. If so, resets the leader's record of that follower's progress, so that the
-    /// entries are sent again.
-    ///
-    /// Returns whether to pass `response` on to the raft crate. Only a stale rejection is dropped:
-    /// one for entries that the follower has since acknowledged. It would make the crate resend
-    /// them needlessly.
+    /// Makes the leader resend entries if `response` shows that the follower has lost some that it
+    /// had acknowledged. Returns whether to pass `response` on to the raft crate.
     fn check_rejection(&mut self, from: MemberId, response: &RaftMessage) -> bool {
         let is_current = response.reject && response.term == self.term() && self.leads();
 
@@ -199,6 +192,7 @@ impl Core {
         };
 
         match Rejection::of(response, progress, committed) {
+            // The follower has since acknowledged these entries, so avoid a needless resend.
             Rejection::Late => false,
             Rejection::Plain => true,
             Rejection::Lost => {

@@ -26,9 +26,8 @@ const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Number of election timeouts for which a leader tries to transfer leadership when its own removal is requested.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
-/// The number of election timeouts for which a member that may be a clone waits for a leader before
-/// it stops itself. A member may be a clone if a voter reports that another process is running with
-/// the same member ID.
+/// The number of election timeouts for which a member waits for a leader before it stops as a
+/// suspected clone (see `Core::is_copy`).
 const COPY_TIMEOUTS: u32 = 5;
 
 /// The timestamps that this member uses to decide whether the other members are alive.
@@ -93,10 +92,11 @@ impl PeerActivity {
         }
     }
 
-    /// Returns when member `id` last sent a message. A new learner may still be starting, so until
-    /// its first message, returns when this leader first saw it in the member list.
+    /// Returns when member `id` last sent a message.
     fn last_contact(&self, id: MemberId) -> Option<Duration> {
         let heard = self.last_heard.get(&id);
+        // A new learner might still be starting. Until its first message, use the time at which
+        // this leader first saw it in the member list.
         heard.or_else(|| self.learners_since.get(&id)).copied()
     }
 
@@ -107,10 +107,10 @@ impl PeerActivity {
         self.transfers_since = None;
     }
 
-    /// Records the time of a tick. A gap longer than `gap_max` means that this process was paused,
-    /// and could not hear its peers. In that case, restarts the measurement of the peers' silence,
-    /// so that the pause does not make them look dead.
+    /// Records the time of a tick.
     fn tick(&mut self, now: Duration, gap_max: Duration) {
+        // A long gap means that this process was paused, and could not hear its peers. Measure
+        // their silence from now on, so that the pause does not make them look dead.
         if now.saturating_sub(self.last_tick) > gap_max {
             self.leads_since = now;
             self.last_removal_check = now;
@@ -191,9 +191,9 @@ impl Core {
         let due: Vec<MemberId> = learners.filter(is_due).collect();
 
         let voters = self.applier.configuration().voters.len();
-        // While the cluster is forming, delay promotions until the voters and the ready learners
-        // together make up a majority of the initial members. A smaller group of voters could lose
-        // its quorum through one failure, and then be unable to admit the remaining members.
+        // While the cluster is forming, promote nobody until a majority of the initial members can
+        // be voters. With only two voters out of five, for example, one failure would lose the
+        // quorum, and the other three could not join.
         let is_early = self.applier.with_store(|store| {
             let ready = store.missing_voters().filter(|id| due.contains(id)).count();
             let expected = voters + store.missing_voters().count();
@@ -215,28 +215,24 @@ impl Core {
         let last = raft.raft_log.last_index();
         raft.prs().get(id.get()).is_some_and(|progress| {
             let is_near = progress.matched + self.settings.learner_lag_max >= committed;
-            // Require that the leader is streaming entries to the follower (`Replicate`), or that
-            // the follower has the whole log. An idle follower may never enter the `Replicate`
-            // state.
+            // `Replicate` means that the leader is streaming entries to the follower. An idle
+            // follower might never enter that state, so also accept one that has the whole log.
             is_near && (progress.state == ProgressState::Replicate || progress.matched == last)
         })
     }
 
     /// Queues the removal of at most one member: one that has been unreachable for too long, or a
     /// surplus member if the cluster is larger than `activeSize`.
-    ///
-    /// Does nothing in a cluster that was created from etcd 3's options or data, because only
-    /// operators may change that cluster's members.
     fn remove_one_member(&mut self, now: Duration) {
+        // In a cluster created from etcd 3's options or data, only operators change the members.
         if self.applier.with_store(Store::is_etcd3) {
             return;
         }
 
         let settings: Settings = self.applier.with_store(change::read_settings);
         let mut liveness = self.liveness(now);
-        // Exempt the learners that an operator added from automatic removal. A removed learner
-        // would become a standby, and could then rejoin as a voter, which the operator did not ask
-        // for.
+        // Do not automatically remove a learner that an operator has added. It would become a
+        // standby, and could then rejoin as a voter, which the operator did not ask for.
         self.applier
             .with_store(|store| liveness.learners.retain(|id| !store.stays_learner(*id)));
 
@@ -361,10 +357,9 @@ impl Core {
     }
 
     /// Records the peer URL that a member announced when it connected.
-    ///
-    /// The URL is kept even if the member is not known yet. The log entry or snapshot that adds the
-    /// member may arrive later, and may contain an outdated URL.
     pub fn address_changed(&mut self, from: MemberId, peer_url: String) {
+        // Keep the URL even if the member is not known yet. The log entry or snapshot that adds the
+        // member can arrive later, with an outdated URL.
         let before = self
             .peer_activity
             .announced_urls
@@ -409,8 +404,7 @@ impl Core {
     }
 
     /// Handles a report from peer `by` that this member was removed. Returns whether the removal is
-    /// confirmed, either by an entry in the local log or by reports from enough voters. A member
-    /// that has applied nothing accepts any report, because it has no data to lose.
+    /// confirmed.
     pub fn removed(&mut self, by: MemberId) -> bool {
         if self.removed {
             return true;
@@ -421,6 +415,8 @@ impl Core {
         let is_voter = |id: &&MemberId| voters.contains(&id.get());
         let members = voters.len();
         let reports = self.removal_reports.iter().filter(is_voter).count();
+        // A member that has applied nothing believes any report, because it has no data to lose.
+        // Other members need proof from their own log, or reports from enough voters.
         self.removed = self.applied_index() == 0
             || self.log_removes_this_member()
             || is_removal_confirmed(members, reports);
@@ -439,16 +435,13 @@ impl Core {
         self.removed
     }
 
-    /// Returns whether this member must stop as a duplicate, which runs on a copy of another
-    /// member's data directory. Called when member `by` reports that another process is using this
-    /// member's ID.
+    /// Returns whether this member must stop because it runs on a copy of another member's data
+    /// directory. Called when member `by` reports that another process is using this member's ID.
     ///
-    /// The report is trusted only if `by` is a voter, and this member has had no leader for
-    /// `COPY_TIMEOUTS` election timeouts.
+    /// Trusts the report only if `by` is a voter and this member has had no leader for a while.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
-        // Require `raft_status.leader` to be `None` too, because `raft_status` can lag behind
-        // `self.leader()`. Until it catches up, its `led_since` does not show when the leader was
-        // lost.
+        // Check `raft_status.leader` too, because it can lag behind `self.leader()`. Until it
+        // catches up, `led_since` does not show when the leader was lost.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
         let leaderless = now.saturating_sub(self.raft_status.led_since);
         !has_leader

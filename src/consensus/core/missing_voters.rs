@@ -20,53 +20,49 @@ use crate::cluster::quorum::majority;
 use crate::consensus::message::{Forwarded, RaftMessage};
 use crate::store::Store;
 
-/// The leader's state for enforcing the full quorum: a majority of all initial voters, including
-/// those that have not joined yet. Raft's own quorum would not prevent split brain, because it
-/// ignores the missing voters, and they could be serving as a second cluster.
+/// The leader's state for preventing split brain while some initial voters have not joined.
+///
+/// Those voters could be serving as a second cluster. The leader therefore needs a majority of all
+/// voters, joined or not.
 #[derive(Default)]
 pub(super) struct FullQuorum {
     /// Whether the leader must stop serving reads and writes because it cannot reach a majority of
     /// all voters. The count includes the cluster's initial voters that have not joined yet.
     pub(super) is_lost: bool,
-    /// Whether the leader must force a new Raft term, which resets every v3 lease to its full TTL.
-    /// Set if leases exist while too few voters are reachable (`is_lost`), because clients cannot
-    /// renew them during that outage.
+    /// Whether v3 leases must be reset to their full TTL, because clients could not renew them
+    /// while the quorum was lost. The leader resets them by forcing a new Raft term.
     needs_new_term: bool,
     /// The voters that have responded to each pending read-index query, keyed by the context bytes
     /// that identify the query.
     responses: BTreeMap<Bytes, BTreeSet<MemberId>>,
-    /// The batches of writes that wait until a majority of the cluster's initial voters, joined or
-    /// not, has answered a read-index query.
-    ///
-    /// The `u64` is the batch's sequence number, and also the ID of its query.
+    /// The batches of writes that wait for a read-index query to confirm the quorum. The `u64` is
+    /// the batch's sequence number, and also the ID of its query.
     held: VecDeque<(u64, Vec<Forwarded>)>,
     last_batch: u64,
 }
 
 impl Core {
-    /// Returns the size of a majority of all voters, including the cluster's initial voters that
-    /// have not joined yet. Returns `None` if that size equals Raft's quorum, which counts only the
-    /// voters that have joined.
+    /// Returns the size of a majority of all voters, joined or not. Returns `None` if Raft's own
+    /// quorum is just as large.
+    ///
+    /// For example, if 3 of 5 initial voters have joined, Raft needs 2 and this returns 3.
     pub(super) fn full_quorum_size(&self) -> Option<usize> {
         let voters = self.applier.configuration().voters.len();
         let missing = (self.applier).with_store(|store| store.missing_voters().count());
         Some(majority(voters + missing)).filter(|size| *size > majority(voters))
     }
 
-    /// Returns whether enough voters seem reachable to form the full quorum: a majority of all
-    /// voters, counting the initial voters that have not joined yet. If not, a read-index query
-    /// cannot succeed, so the leader sends none.
+    /// Returns whether a majority of all voters seems reachable. Initial voters that have not
+    /// joined yet count as unreachable.
     pub(super) fn may_reach_full_quorum(&self) -> bool {
         let voters = self.applier.configuration().voters.len();
         !self.full_quorum.is_lost && self.full_quorum_size().is_none_or(|size| size <= voters)
     }
 
-    /// Returns whether this leader may expire keys and leases.
-    ///
-    /// Some of the cluster's initial voters may not have joined yet, and could be serving as a
-    /// second cluster. Raft's quorum does not count them. So to prevent split brain, the leader
-    /// must have heard recently from a majority of all voters, joined or not.
+    /// Returns whether this leader is allowed to expire keys and leases.
     pub(super) fn may_expire(&self, now: Duration) -> bool {
+        // Require recent contact with a majority of all voters, joined or not. The voters that have
+        // not joined could otherwise be serving as a second cluster.
         let has_responded = |size| {
             let liveness = self.liveness(now);
             let limit = liveness.led_for.min(liveness.silence_max);
@@ -118,11 +114,7 @@ impl Core {
     }
 
     /// Delays the writes in `batch` until a read-index query shows that a majority of all voters
-    /// follows this leader.
-    ///
-    /// "All voters" includes the cluster's initial voters that have not joined yet, which Raft's
-    /// own quorum ignores. Counting them prevents split brain, because they could be serving as a
-    /// second cluster.
+    /// follows this leader. Unlike Raft's quorum, this counts the voters that have not joined yet.
     pub(super) fn hold_writes(&mut self, batch: Vec<Forwarded>) {
         if !self.may_reach_full_quorum() {
             return self.writes.mark_unsent(batch.iter().map(|write| write.id));
@@ -135,9 +127,8 @@ impl Core {
         self.reads.add_query(self.settings.member, context);
     }
 
-    /// Queues the writes that `hold_writes` delayed, now that a read-index query has confirmed that
-    /// a majority of all voters follows this leader. `context` is the query's ID, which encodes the
-    /// sequence number of the last batch to release.
+    /// Queues the writes that `hold_writes` delayed, now that the quorum is confirmed. `context`
+    /// holds the sequence number of the last batch to release.
     pub(super) fn release_writes(&mut self, context: &[u8], now: Duration) {
         let last = context.try_into().map_or(0, u64::from_be_bytes);
         let held = &mut self.full_quorum.held;
@@ -146,17 +137,15 @@ impl Core {
         self.queue_commands(released, now);
     }
 
-    /// Counts a heartbeat response towards confirming a pending read. Does nothing once all initial
-    /// voters have joined.
-    ///
-    /// The read needs a majority of all initial voters, but the raft crate would accept a majority
-    /// of those that have joined. To keep the crate from confirming the read early, this removes
-    /// the read-index context from each response until enough voters have responded.
+    /// Counts a heartbeat response towards a pending read, if that read needs more responses than
+    /// Raft's own quorum. This happens only while some initial voters have not joined.
     pub(super) fn count_response(&mut self, from: MemberId, response: &mut RaftMessage) {
         let Some(size) = self.full_quorum_size() else {
             return;
         };
 
+        // Hide the read's ID from the raft crate until enough voters have responded. The crate
+        // would otherwise confirm the read with its smaller quorum.
         let context = std::mem::take(&mut response.context);
         let is_voter = self.applier.configuration().voters.contains(&from.get());
         if !is_voter || response.term != self.term() {

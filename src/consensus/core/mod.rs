@@ -84,9 +84,8 @@ pub struct Core {
     hard_state: HardState,
     /// The entries queued for the leader's next proposal batch.
     proposals: Vec<(Option<CommandId>, eraftpb::Entry)>,
-    /// The highest sequence number among the commands that each follower has forwarded in this
-    /// term. If a follower sends this number or a lower one again, the leader searches its log for
-    /// duplicates.
+    /// The highest command sequence number that each follower has forwarded in this term. A command
+    /// that does not exceed it could be a duplicate, so the leader looks for it in the log.
     last_forwarded: BTreeMap<MemberId, u64>,
     pipeline: pipeline::Pipeline,
     /// The leader's record of which commit index it has sent to each follower.
@@ -96,21 +95,19 @@ pub struct Core {
     outgoing: Vec<Message>,
     /// A snapshot from the leader and its decoded store, held until the next `Ready` installs them.
     received: Option<(SnapshotMeta, Store)>,
-    /// The snapshot being installed, as `(ready, index)`. `index` is the snapshot's Raft index, and
-    /// `ready` is the number of the raft crate's `Ready` batch that contains the snapshot. The
+    /// The snapshot being installed, as (number of its Raft `Ready` batch, its Raft index). The
     /// snapshot counts as applied once that batch is on disk.
     installing: Option<(u64, u64)>,
-    /// The timestamp of the latest in-flight log entry that expires keys or updates the cluster
-    /// clock. It keeps the leader from proposing the same expiries again. `None` once that entry is
-    /// applied.
+    /// The timestamp of the leader's latest expiry or clock entry, until that entry is applied. It
+    /// keeps the leader from proposing the same key expiries twice.
     clock_proposed: Option<ClusterTime>,
     /// The timestamp of the latest in-flight Raft entry that compacts the v3 history or expires
     /// leases. It is cleared once that entry is applied. Until then, `propose_maintenance` proposes
     /// nothing more.
     maintenance_proposed: Option<ClusterTime>,
-    /// The v3 revision at this leader's last `Operation::Maintain` proposal, or `None` while no
-    /// such proposal is due. That operation frees compacted key versions. `count_steps` counts the
-    /// writes since this revision, so that the freeing can keep up with them.
+    /// The v3 revision at which this leader last proposed to free compacted key versions. The more
+    /// writes have happened since, the more the next proposal frees. `None` while no maintenance is
+    /// due.
     maintained_revision: Option<Revision>,
     /// Whether the operator has configured an auto-compaction retention. If so, the core skips its
     /// default compaction of old v3 versions.
@@ -442,17 +439,14 @@ impl Core {
         }
     }
 
-    /// Returns whether this member may start an election. The caller must check this before it
-    /// ticks the raft crate, because a tick can start an election. Returns false in three cases:
-    ///
-    /// - A snapshot is being installed. The raft crate would read entries that the snapshot has
-    ///   replaced.
-    /// - This member is not the leader, and committed entries may be missing from its log.
-    /// - This member is the only voter, is not yet the leader, and has unsynced entries. A
-    ///   candidate normally syncs its log before it requests votes. A sole voter requests no votes,
-    ///   so it would become leader with unsynced entries.
+    /// Returns whether it is safe for this member to start an election. Check this before ticking
+    /// the raft crate, because a tick can start one.
     fn may_campaign(&self) -> bool {
+        // A sole voter must have its log on disk first. Other candidates sync their log before they
+        // request votes, but a sole voter wins without requesting any.
         let alone = self.applier.configuration().voters == [self.settings.member.get()];
+        // During a snapshot's installation, the raft crate would read entries that are gone.
+        // `is_log_whole` rules out a member whose log could lack committed entries.
         self.installing.is_none()
             && (self.leads() || (!alone || self.is_log_on_disk()) && self.is_log_whole())
     }
@@ -541,12 +535,10 @@ impl Core {
     }
 
     /// Publishes the result of comparing store hashes with the other members.
-    ///
-    /// A mismatch marks this member as `diverged`. If a majority agrees on a different hash, this
-    /// member's store is taken to be damaged, and `outvoted` is set too. That flag tells the server
-    /// to replace this member once the others have a quorum without it.
     fn record_agreement(&mut self, agreement: Agreement) {
         self.raft_status.diverged = agreement != Agreement::Same || self.has_conflict;
+        // `Damaged` means that a majority agrees on a different hash. Setting `outvoted` makes the
+        // server replace this member, once the others have a quorum without it.
         if agreement == Agreement::Damaged && !self.raft_status.outvoted {
             error!("ALARM: the store differs from that of most members, this member is replaced");
             self.raft_status.outvoted = true;

@@ -13,9 +13,8 @@ const WINDOW_APPENDS: usize = 512;
 /// Maximum bytes of unacknowledged appends to a follower. The raft crate limits only their number.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// The minimum size of a batch of Raft entries after which a heavily loaded leader briefly delays
-/// its next batch. The same clients are likely to write again, so the delay lets their writes share
-/// one batch again.
+/// The batch size, in Raft entries, from which a busy leader briefly delays the next batch to
+/// collect more writes.
 const LINGER_ENTRIES: usize = 8;
 
 /// Time for which the next batch may wait for more entries, as a multiple of the commit latency.
@@ -92,6 +91,8 @@ impl Pipeline {
         round_trip: RoundTrip,
     ) -> Option<Duration> {
         let last = self.batches.back()?;
+        // The clients of a large batch are likely to write again, so expect another batch of the
+        // same size.
         let expects_more = last.entries >= LINGER_ENTRIES && queued < last.entries;
 
         let hold = if last.last_index <= self.committed {

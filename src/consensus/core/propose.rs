@@ -16,9 +16,8 @@ use crate::consensus::message::{Body, Forwarded, Message};
 use crate::store::mvcc::{self, Operation};
 use crate::store::{ClusterTime, Command, CommandId, WallTime, codec};
 
-/// The maximum error in the stored offset between the cluster clock and wall time. If the error is
-/// larger, the leader recomputes the offset from its own wall clock. The limit is high enough that
-/// the usual clock skew between hosts causes no correction.
+/// How far the stored offset between cluster time and wall time can drift before the leader
+/// corrects it. The usual clock skew between hosts stays below this limit.
 const WALL_CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
 
 impl Core {
@@ -65,12 +64,11 @@ impl Core {
     }
 
     /// Queues commands for proposal, or holds them back to prevent split brain.
-    ///
-    /// Raft counts only the voters that have joined. If some of the cluster's initial voters have
-    /// yet to join, Raft's quorum may be a minority of all voters. The leader then holds the
-    /// commands until a majority of all voters has answered a heartbeat.
     pub(super) fn propose_commands(&mut self, commands: Vec<Forwarded>, now: Duration) {
         if self.leads() && self.full_quorum_size().is_some() {
+            // Some initial voters have not joined yet, and Raft does not count them. With three of
+            // five joined, for example, Raft would commit on only two votes. Hold the commands
+            // until a majority of all voters has answered a heartbeat.
             self.hold_writes(commands);
         } else {
             self.queue_commands(commands, now);
@@ -168,28 +166,19 @@ impl Core {
         }
     }
 
-    /// Queues a log entry that advances the cluster's clock, by which TTLs and leases are measured.
-    /// Chooses the first of these entries that is due:
-    ///
-    /// 1. `Expire`, if a v2 key's TTL has run out.
-    /// 2. `SetWallClock`, if the stored offset between cluster time and wall time needs correcting.
-    /// 3. `Tick`, if the cluster time has not been written for
-    ///    [`clock_written_every`](crate::consensus::Settings::clock_written_every).
-    ///
-    /// Queues nothing while there are no TTLs or leases.
+    /// Queues a log entry that advances the cluster's clock, if such an entry is due. TTLs and
+    /// leases are measured by that clock, so nothing is queued while there are none.
     pub(super) fn propose_clock(&mut self, now: Duration) {
         if !self.has_log_space(0) {
             return;
         }
 
-        // Find the next TTL deadline that needs an `Expire`.
-        //
-        // If the entry that this function last proposed is still in flight, `clock_proposed` holds
-        // its timestamp. In that case, look only at deadlines after that timestamp. Waiting for the
-        // entry to be applied instead would let a stalled disk on the leader delay those expiries.
+        // Continue even if the previous clock entry is still in flight. Waiting for it would let a
+        // stalled disk on the leader delay later expiries.
         let proposed = self.clock_proposed;
         let (has_deadlines, next, written, zero) = self.applier.with_store(|store| {
             let first = store.next_deadline();
+            // Skip the TTL deadlines up to the timestamp of the entry in flight.
             let next = proposed.map_or(first, |stamp| store.next_deadline_after(stamp));
             let has_deadlines = first.is_some() || store.leases().count() > 0;
             (has_deadlines, next, store.clock(), store.wall_clock_zero())
@@ -198,10 +187,12 @@ impl Core {
         let reading = self.stamp(now);
         let is_clock_stale = reading.since(written) >= self.settings.clock_written_every;
         let command = if next.is_some_and(|deadline| deadline <= reading) {
+            // A v2 key's TTL has run out.
             Command::Expire
         } else if !has_deadlines || proposed.is_some() {
             return;
         } else if let Some(zero) = self.wall_clock_zero(reading, now, zero) {
+            // The stored offset between cluster time and wall time needs correcting.
             Command::SetWallClock { zero }
         } else if is_clock_stale {
             Command::Tick
@@ -213,10 +204,10 @@ impl Core {
         self.queue(reading, None, &codec::encode_command(&command));
     }
 
-    /// Queues the log entries that compact the v3 history, free compacted versions and expire
-    /// leases. Acts only if that work is due, and the entries that this function queued last time
-    /// have been applied.
+    /// Queues log entries for the v3 maintenance that is due: compacting the history, freeing
+    /// compacted versions and expiring leases.
     pub(super) fn propose_maintenance(&mut self, now: Duration) {
+        // Wait until the previous maintenance entries are applied and the log has space.
         if self.maintenance_proposed.is_some() || !self.has_log_space(0) {
             return;
         }
@@ -244,9 +235,9 @@ impl Core {
         }
     }
 
-    /// Computes the offset that converts cluster time to wall time: the wall time at which the
-    /// cluster clock read zero. Returns `None` if the wall time is unknown, or if the existing
-    /// offset `stored` is accurate to within [`WALL_CLOCK_ERROR_MAX`].
+    /// Returns the wall time at which the cluster clock read zero, as a correction for `stored`.
+    ///
+    /// Returns `None` if `stored` is accurate enough, or if the wall time is unknown.
     fn wall_clock_zero(
         &self,
         reading: ClusterTime,

@@ -39,10 +39,7 @@ impl Core {
         can_query.then_some(due)
     }
 
-    /// Refuses the reads that have timed out.
-    ///
-    /// If entries were proposed recently, also requests a read-index query just to measure the
-    /// round-trip time. The leader uses that time to decide how long to delay writes for batching.
+    /// Refuses the reads that have timed out, and keeps the round-trip time up to date.
     pub(super) fn tick_reads(&mut self, now: Duration) {
         let reason = match (self.leader(), self.raft_status.disk) {
             (None, _) => Refused::NoLeader,
@@ -55,6 +52,8 @@ impl Core {
             None => self.metrics.leaderless_reads.add(expired),
         }
 
+        // While writes are arriving, request a read-index query just to measure the round-trip
+        // time. The leader uses that time to decide how long to delay writes for batching.
         if self
             .pipeline
             .is_active_since(now.saturating_sub(self.settings.heartbeat))
@@ -63,14 +62,8 @@ impl Core {
         }
     }
 
-    /// Handles a follower's read-index query on the leader.
-    ///
-    /// The leader normally confirms its leadership with a quorum before it responds. It responds at
-    /// once if both of these hold:
-    ///
-    /// - It has committed an entry of its own term, so its commit index is up to date.
-    /// - It forms a majority together with this follower. A newer leader would need a vote from one
-    ///   of the two, and the query shows that the follower is still in this term.
+    /// Handles a follower's read-index query on the leader. Responds once a quorum is known to
+    /// still accept this leader.
     pub(super) fn take_query(&mut self, from: MemberId, message: &mut RaftMessage) {
         // Drop a query meant for another leader or term. The sender retries once it knows the new leader.
         if !self.leads() || message.term != self.term() {
@@ -79,6 +72,9 @@ impl Core {
 
         if let Some(entry) = message.entries.pop() {
             if self.knows_commit() && self.is_majority_with(from) {
+                // Respond at once. The leader and this follower form a majority, so a newer leader
+                // would need a vote from one of them. The query shows that the follower is still in
+                // this term.
                 self.respond_to_query(from, self.raft.raft.raft_log.committed, entry.data)
             } else {
                 self.reads.add_query(from, entry.data)

@@ -51,11 +51,11 @@ impl Core {
         Some(work)
     }
 
-    /// Sends the responses and watch events of the entries just applied. If this is not called, the
-    /// next [`Core::work`] sends them.
+    /// Sends the responses and watch events of the entries just applied, without waiting for the
+    /// next [`Core::work`] to do so.
     ///
-    /// Call this after dispatching Raft messages and WAL writes. It wakes the threads that serve
-    /// clients, which would compete with that work for the CPU.
+    /// Dispatch Raft messages and WAL writes first. This call wakes the threads that serve clients,
+    /// which would compete with that work for the CPU.
     pub fn deliver(&mut self) {
         self.applier.deliver();
     }
@@ -184,17 +184,17 @@ impl Core {
         self.snapshots.add_applied(outcome.bytes, store_bytes);
     }
 
-    /// Frees the applied log entries that no member needs. The leader keeps the entries that its
-    /// slowest follower lacks. Any other member keeps a tail of recent entries, in case it becomes
-    /// leader.
+    /// Frees the applied log entries that no member needs.
     fn forget_entries(&mut self) {
         let applied = self.applied_index();
         let raft = &self.raft.raft;
         let unneeded = if self.leads() {
+            // Keep the entries that the slowest follower lacks.
             let others = raft.prs().iter().filter(|(id, _)| **id != raft.id);
             let matched = others.map(|(_, progress)| progress.matched);
             matched.min().unwrap_or(applied).min(applied)
         } else {
+            // Keep a tail of recent entries, in case this member becomes leader.
             self.raft.store().before_trailing(applied)
         };
 
@@ -224,24 +224,21 @@ impl Core {
     }
 
     /// Splits messages into those to send at once, and those to send after the `Ready` is on disk.
-    /// The first matching rule applies:
-    ///
-    /// 1. While a new term or vote is not on disk, all messages wait. A sole voter becomes leader
-    ///    before its term is synced, and could otherwise send that term to learners, crash, and use
-    ///    the term again.
-    /// 2. A leader's messages (`free`) are sent at once.
-    /// 3. Heartbeat responses are sent at once, because they do not depend on the log.
-    /// 4. A non-leader's other messages (`persisted`) wait.
+    /// `free` holds a leader's messages, and `persisted` those of a non-leader.
     fn split_messages(
         &mut self,
         (free, persisted): (Vec<eraftpb::Message>, Vec<eraftpb::Message>),
         has_vote: bool,
     ) -> (Vec<Message>, Vec<Message>) {
+        // Hold back all messages until a new term or vote is on disk. Otherwise, a sole voter could
+        // elect itself, send the new term to learners, crash, and then use that term again.
         if has_vote || self.pending_readies.has_vote() {
             let later = free.into_iter().chain(persisted).collect();
             return (Vec::new(), self.raft_messages(later));
         }
 
+        // A non-leader's messages wait for the disk. Heartbeat responses are the exception, because
+        // they do not depend on the log.
         let (later, independent): (Vec<_>, Vec<_>) = persisted
             .into_iter()
             .partition(|message| message.get_msg_type() != MessageType::MsgHeartbeatResponse);

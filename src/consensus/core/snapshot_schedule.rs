@@ -15,17 +15,12 @@ use crate::wal::SnapshotMeta;
 /// after a snapshot.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 
-/// The factor by which the Raft log must be larger than the last snapshot before a periodic
-/// snapshot is taken. Once the log has reached [`LOG_BYTES_MAX`], it only needs to be as large as
-/// that snapshot.
-///
-/// A higher factor means fewer snapshots, but more log to replay at a restart.
+/// How many times larger than the last snapshot the Raft log normally grows before the next
+/// periodic snapshot. A higher factor means fewer snapshots, but more log to replay at a restart.
 const LOG_SIZE_FACTOR: u64 = 4;
 
-/// The divisor that sets how much overwritten or deleted data may remain on disk. The limit is
-/// `store size / OBSOLETE_DIVISOR`, but at least [`LOG_BYTES_MAX`].
-///
-/// Reaching the limit triggers a snapshot, so that a restart does not have to load the obsolete
+/// A snapshot is due once the overwritten or deleted data on disk reaches both
+/// `store size / OBSOLETE_DIVISOR` and [`LOG_BYTES_MAX`]. This saves a restart from loading that
 /// data.
 const OBSOLETE_DIVISOR: u64 = 5;
 
@@ -50,13 +45,8 @@ pub struct SnapshotJob {
     pub store: Store,
 }
 
-/// The state that decides when to take a snapshot. A periodic snapshot is due in two cases:
-///
-/// - The Raft log has reached the configured entry count or [`LOG_BYTES_MAX`], and is also large
-///   relative to the last snapshot (see [`LOG_SIZE_FACTOR`]). The second condition keeps the cost
-///   of snapshots proportional to the writes.
-/// - The last snapshot and the log together are much larger than the store, so a restart would load
-///   much overwritten or deleted data.
+/// The state that decides when to take a snapshot. A periodic snapshot is due when the Raft log has
+/// grown large, or when much of the data on disk has been overwritten or deleted.
 pub(crate) struct SnapshotSchedule {
     every: Option<u64>,
     /// The index of the last snapshot that was started.
@@ -77,9 +67,9 @@ pub(crate) struct SnapshotSchedule {
     started: Duration,
     /// The number of consecutive failed snapshots.
     failures: u32,
-    /// Whether the most recent snapshot attempt was triggered by `wanted` or `is_damaged`, rather
-    /// than by the schedule. If such attempts keep failing, a leader transfers leadership, so that
-    /// another member can send snapshots to lagging followers.
+    /// Whether the last snapshot was started to serve a follower, free disk space or replace a
+    /// damaged file. If such snapshots keep failing, a leader transfers leadership, so that another
+    /// member can serve lagging followers.
     is_needed: bool,
     /// Whether to take a snapshot even if the last one is recent. Set when a follower needs a
     /// snapshot, or to free disk space.
@@ -163,9 +153,9 @@ impl SnapshotSchedule {
     }
 
     /// Requests a snapshot to free space on a full disk. A snapshot omits deleted keys, and lets
-    /// the log be truncated. Requests are rate-limited, and the delay grows while the applied
-    /// `index` stays the same.
+    /// the log be truncated. Requests that come too often are ignored.
     pub(crate) fn request_for_space(&mut self, index: u64, now: Duration) {
+        // Wait longer after each attempt, for as long as no new log entry is applied.
         let repeated = self.for_space.filter(|last| last.index == index);
         let earlier = repeated.map_or(0, |last| last.count);
         let delay = DISK_FULL_BACKOFF.delay_after(earlier);
@@ -239,7 +229,10 @@ impl SnapshotSchedule {
     /// last snapshot.
     fn is_enough(&self, entries: u64) -> bool {
         let is_long = |every| entries >= every || self.log_bytes >= LOG_BYTES_MAX;
+        // Require a log that is large relative to the last snapshot, to keep the cost of snapshots
+        // proportional to the writes.
         let share = self.last_bytes.saturating_mul(LOG_SIZE_FACTOR);
+        // Once the log has reached `LOG_BYTES_MAX`, it only needs to be as large as that snapshot.
         let bytes = self.last_bytes.max(share.min(LOG_BYTES_MAX));
         let is_enough = |every| is_long(every) && self.log_bytes >= bytes || self.is_obsolete();
         entries > 0 && self.every.is_some_and(is_enough)

@@ -33,9 +33,10 @@ pub struct Work {
     pub applied: usize,
     /// The members with their current peer URLs. `None` if the list is unchanged.
     pub members: Option<Vec<Member>>,
-    /// The IDs of all removed members, which the transport uses to tell those members of their
-    /// removal. Set only once the removal is on disk, because this member could otherwise announce
-    /// a removal and then forget it in a crash.
+    /// The IDs of all removed members, so that the transport can tell them of their removal.
+    ///
+    /// Set only once the removal is on disk, so that a crash cannot lose a removal that was already
+    /// announced.
     pub removed_ids: Option<Vec<MemberId>>,
 }
 

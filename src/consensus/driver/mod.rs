@@ -73,8 +73,7 @@ pub(super) struct Driver<O> {
     pub(super) slow_applies: LineLimit,
 }
 
-/// A function that writes a snapshot durably and returns its size in bytes. The `server` module
-/// supplies this function, because that module owns the data directory.
+/// A function that writes a snapshot durably and returns its size in bytes.
 pub type SaveSnapshot = std::sync::Arc<
     dyn Fn(&SnapshotMeta, &mut dyn Iterator<Item = bytes::Bytes>) -> Result<u64, StorageError>
         + Send
@@ -134,16 +133,15 @@ impl<O: Outbox> Driver<O> {
     }
 
     /// Waits for the next input, and runs any ticks that fall due meanwhile.
-    ///
-    /// A leader ticks on time. Other members may tick early or late, so that one wakeup handles
-    /// both the tick and the leader's heartbeat. The shift is limited to half a tick interval,
-    /// because `Core` would mistake a long gap between ticks for a pause of the process.
     async fn wait(
         &mut self,
         next_tick: &mut Duration,
         timer: &mut Timer,
     ) -> io::Result<DriverInput> {
         loop {
+            // Let a follower tick early or late, so that one wakeup handles both the tick and the
+            // leader's heartbeat. Allow only half an interval, because `Core` would mistake a long
+            // gap between ticks for a pause of the process.
             let slack = if self.core.leads() {
                 Duration::ZERO
             } else {
@@ -313,8 +311,10 @@ impl<O: Outbox> Driver<O> {
         self.metrics.set_unsynced_since(oldest);
     }
 
-    /// Delivers the responses and events of applied entries, and returns the current time. Records
-    /// the apply latency as the time spent `applying` plus the time spent delivering.
+    /// Delivers the responses and watch events of log entries that were just applied, and updates
+    /// the latency metrics. Returns the current time.
+    ///
+    /// `entries` is the number of those entries, and `applying` is how long they took to apply.
     fn deliver(&mut self, entries: usize, applying: Duration) -> Duration {
         let started = self.now();
         self.core.deliver();
@@ -397,14 +397,7 @@ async fn run_others() {
 }
 
 /// Collects `first` and further queued inputs, up to [`BATCH_MAX`]. Returns them with the current
-/// time.
-///
-/// The driver treats that time as the arrival time of all the inputs, so the clock is read last. An
-/// earlier time would make keys expire too soon, in two ways:
-///
-/// - A write's TTL would start before the write arrived.
-/// - A heartbeat would seem older than it is, so this member's cluster clock would run ahead of the
-///   leader's.
+/// time, which the driver uses as their arrival time.
 fn take_batch(
     first: DriverInput,
     inputs: &mut UnboundedReceiver<DriverInput>,
@@ -412,6 +405,11 @@ fn take_batch(
 ) -> (Vec<DriverInput>, Duration) {
     let queued = std::iter::once(first).chain(std::iter::from_fn(|| inputs.try_recv().ok()));
     let batch = queued.take(BATCH_MAX).collect();
+    // Read the clock last. An earlier arrival time would make keys expire too soon, in two ways:
+    //
+    // - A write's TTL would start before the write arrived.
+    // - A heartbeat would seem older than it is, so this member's cluster clock would run ahead of
+    //   the leader's.
     (batch, clock())
 }
 

@@ -17,10 +17,6 @@ use tokio::sync::Notify;
 
 /// The base number of watchers to wake per event-loop iteration. Streams and long polls are counted
 /// separately.
-///
-/// If the previous iteration took several milliseconds, this many are woken for each millisecond,
-/// up to `SLICE_MAX`. A fixed number would starve watchers when heavy request traffic makes the
-/// iterations long.
 const SLICE: usize = 16;
 
 /// Maximum number of watchers to wake per event-loop iteration. The limit applies separately to
@@ -62,14 +58,12 @@ struct Collected {
     wakes: Arc<Wakes>,
 }
 
-/// Calls `send`, which sends responses to waiting tasks of the kind `waiter`. Wakes those tasks'
-/// threads only after `send` returns, because the first woken thread would often preempt this
-/// thread before all responses are sent.
-///
-/// Calls must not be nested.
+/// Calls `send`, and defers the wakeups that it causes on other threads until it returns. `waiter`
+/// is the kind of task that `send` responds to. Calls must not be nested.
 pub(crate) fn batch_wakeups(waiter: Waiter, send: impl FnOnce()) {
     BATCH.set(Some((waiter, Vec::new())));
     send();
+    // A thread that was woken any earlier would often preempt this one in the middle of `send`.
     for thread in BATCH.take().into_iter().flat_map(|(_, threads)| threads) {
         thread.first.notify_one();
     }
@@ -157,6 +151,8 @@ impl Wakes {
 /// Returns how many watchers to wake in the next batch. The limit applies separately to streams and
 /// to long polls. `turn` is the duration of the last event-loop iteration.
 fn slice_after(turn: Duration) -> usize {
+    // Wake `SLICE` watchers per elapsed millisecond. A fixed number would starve watchers when
+    // heavy request traffic makes the iterations long.
     let millis = usize::try_from(turn.as_millis()).unwrap_or(usize::MAX);
     SLICE.saturating_mul(millis).clamp(SLICE, SLICE_MAX)
 }

@@ -31,11 +31,11 @@ const RECORD_BYTES_MAX: usize = 4 << 20;
 /// The interval between two checks for space on a full disk.
 const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The idle time after which the WAL thread writes a witness: a marker that proves that the
-/// preceding records were written completely.
+/// The idle time after which the WAL thread writes a witness record, which marks the earlier
+/// records as synced.
 ///
-/// Waiting usually saves a sync. With the default heartbeat interval, an idle member writes its
-/// commit index to the WAL within this time anyway, and that write includes a witness.
+/// The delay usually saves a sync. With the default heartbeat, the commit index is written within
+/// this time anyway, and that write includes a witness.
 const WITNESS_DELAY: Duration = Duration::from_millis(300);
 
 /// The receiver for the result of the WAL thread's final write, after the driver has ended.

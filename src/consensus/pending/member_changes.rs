@@ -17,12 +17,9 @@ use crate::wal::Configuration;
 /// Maximum number of queued membership changes. Further changes are refused with [`Refusal::Busy`].
 const CHANGES_MAX: usize = 64;
 
-/// The maximum time for which the replacement of one damaged member blocks the replacement of
-/// another.
-///
-/// A member must stop in order to be replaced, so the leader protects the quorum by allowing one
-/// replacement at a time. A replacement normally takes only seconds, and counts as abandoned after
-/// this time.
+/// The longest that the leader waits for one damaged member to be replaced before it lets another
+/// one stop. Members stop one at a time, to protect the quorum. A replacement normally takes only
+/// seconds.
 const STOPPING_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) type ChangeResponder = oneshot::Sender<Result<(), Refusal>>;
@@ -31,9 +28,8 @@ pub(crate) type ChangeResponder = oneshot::Sender<Result<(), Refusal>>;
 pub(crate) struct Changes {
     cluster: ClusterId,
     waiting: VecDeque<Waiting>,
-    /// The last member that the leader allowed to stop in order to be replaced, and when. This
-    /// field makes members stop one at a time: no other member gets permission until that member
-    /// has left the Raft configuration or `STOPPING_MAX` has passed.
+    /// The last member that got permission to stop and be replaced, and when. Used to keep a second
+    /// member from stopping at the same time.
     stopping: Option<(MemberId, Duration)>,
     proposed: Option<Proposed>,
 }
@@ -42,9 +38,7 @@ pub(crate) struct Changes {
 struct Waiting {
     change: ClusterChange,
     responder: Option<ChangeResponder>,
-    /// The time at which the change was requested. When the leader checks that the change keeps a
-    /// quorum, it treats a member as certainly alive only if the member has sent a message since
-    /// this time.
+    /// The time at which the change was requested.
     since: Duration,
 }
 
@@ -83,8 +77,7 @@ impl Changes {
         }
     }
 
-    /// Queues a membership change. `responder` is `None` if the leader itself initiated the change;
-    /// in that case a duplicate of a pending change is dropped.
+    /// Queues a membership change. `responder` is `None` if the leader itself initiated the change.
     pub(crate) fn add(
         &mut self,
         change: ClusterChange,
@@ -96,6 +89,7 @@ impl Changes {
             .iter()
             .map(|waiting| &waiting.change)
             .chain(self.proposed.iter().map(|proposed| &proposed.change));
+        // Drop a change that the leader initiated if the same change is already pending.
         if responder.is_none() && known.into_iter().any(|known| *known == change) {
             return;
         }
@@ -113,10 +107,6 @@ impl Changes {
 
     /// Plans the next queued membership change. Responds at once to a change that is refused or
     /// needs no log entry.
-    ///
-    /// A member that has just failed still looks reachable. So if a member is needed for the quorum
-    /// and has sent nothing since the change was requested, the change waits until that member
-    /// responds or times out.
     pub(crate) fn next(
         &mut self,
         store: &Store,
@@ -137,6 +127,8 @@ impl Changes {
                 continue;
             }
 
+            // Count a member as certainly alive only if it has sent a message since the request,
+            // because a member that has just failed still looks reachable.
             let waited = now.saturating_sub(waiting.since);
             let liveness = liveness.confirmed_within(waited);
             let planned = plan(
@@ -171,6 +163,7 @@ impl Changes {
                     return Next::Wait;
                 }
                 Err(refusal) if waited < liveness.silence_max && depends_on_liveness(&refusal) => {
+                    // Do not refuse yet, because the silent members still have time to respond.
                     self.put_back(change, responder, waiting.since);
                     return Next::Wait;
                 }
@@ -237,15 +230,13 @@ impl Changes {
         });
     }
 
-    /// Completes the pending membership change once the log is applied up to the proposal's index.
-    /// `index` and `id` identify the entry that was just applied.
-    ///
-    /// If `id` is not the proposal's command ID, the proposal was dropped or overwritten, so the
-    /// change fails.
+    /// Reports the outcome of the proposed membership change once the log is applied up to its
+    /// index. `index` and `id` identify the entry that was just applied.
     pub(crate) fn set_applied(&mut self, index: u64, id: Option<CommandId>) {
         let Some(proposed) = self.proposed.take_if(|proposed| proposed.index <= index) else {
             return;
         };
+        // A different command ID means that the proposal was dropped or overwritten.
         if id != Some(proposed.id) {
             respond(proposed.responder, Err(Refusal::LeadershipLost));
         } else {

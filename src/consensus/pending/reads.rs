@@ -1,12 +1,8 @@
 //! Linearizable reads, using Raft's ReadIndex: a member asks the leader for its commit index, and
 //! serves the read after applying the log up to that index.
 //!
-//! Reads that arrive together share one query, and several queries may be in flight. Each query has
-//! a unique ID (the context), which the response echoes. A response is valid for its own query and
-//! all earlier queries, but not for later queries. It is ignored if its query has timed out.
-//!
-//! The leader batches its followers' queries with its own reads, and confirms them all with one
-//! round of heartbeats.
+//! Reads that arrive together share one query, and several queries can be in flight. Each query has
+//! a unique ID, called its context, which the response echoes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -92,11 +88,10 @@ impl PendingReads {
         });
     }
 
-    /// Queues a read-index query that this leader has received from `follower`. All queued queries
-    /// are answered together, the next time that a quorum confirms the leader.
+    /// Queues a read-index query from `follower`, to be answered the next time that a quorum
+    /// confirms this leader.
     ///
-    /// `Core::hold_writes` also needs to wait for that confirmation, so it passes the leader's own
-    /// id as `follower`.
+    /// To wait for that confirmation itself, the leader passes its own id as `follower`.
     pub(crate) fn add_query(&mut self, follower: MemberId, context: Bytes) {
         self.waiting_followers.insert(follower, context);
     }
@@ -155,9 +150,10 @@ impl PendingReads {
         Some(context)
     }
 
-    /// Records that the read-index query `context` was confirmed with the commit index `index`.
-    /// This confirms all earlier queries too. Returns the followers' queries that can now be
-    /// answered.
+    /// Records the commit `index` that was returned for the read-index query `context`. Returns the
+    /// followers' queries that can now be answered.
+    ///
+    /// Ignores the response if its query has timed out.
     pub(crate) fn confirm(
         &mut self,
         context: &[u8],
@@ -170,6 +166,8 @@ impl PendingReads {
         if let Some(position) = self.in_flight.iter().position(has_response) {
             self.latency = now.saturating_sub(self.in_flight[position].at);
             self.round_trip.record(self.latency, now);
+            // Confirm the earlier queries too, because `index` is recent enough for their reads. It
+            // could be stale for a later query.
             for query in self.in_flight.drain(..=position) {
                 self.confirmed.push((index, query.reads));
                 followers.extend(query.followers);

@@ -44,15 +44,15 @@ impl PendingReadies {
         writes.next().map(|ready| ready.number)
     }
 
-    /// Removes `Ready` batches from the front of the queue, until one still waits for the disk.
-    /// `number` is the last batch that was synced, or 0 if nothing new was synced. A batch with
-    /// nothing to write needs no sync.
+    /// Removes the `Ready` batches that no longer wait for the disk. `number` is the last batch
+    /// that was synced, or 0 if nothing new was synced.
     ///
-    /// Returns the number of the last removed batch, and the messages that may now be sent. Returns
+    /// Returns the number of the last removed batch, and the messages that can now be sent. Returns
     /// `None` if nothing was removed.
     pub(crate) fn take_persisted(&mut self, number: u64) -> Option<(u64, Vec<Message>)> {
         let mut reached = None;
         let mut messages = Vec::new();
+        // A batch with nothing to write waits only for the batches before it.
         while let Some(ready) = self
             .pending
             .pop_front_if(|ready| ready.number <= number || !ready.has_write)

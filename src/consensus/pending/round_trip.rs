@@ -13,8 +13,7 @@ use std::time::Duration;
 /// the previous window.
 const WINDOW: Duration = Duration::from_millis(500);
 
-/// The number of network round trips that a commit or a read may take before disks or CPUs count as
-/// the bottleneck. Beyond it, new log entries and reads may wait the full `HOLD_MAX` to be batched.
+/// The latency, in network round trips, above which disks or CPUs count as the bottleneck.
 const SATURATED_ROUND_TRIPS: u32 = 4;
 
 /// Maximum time for which new log entries or reads wait to be batched while the previous batch is

@@ -52,9 +52,9 @@ impl Subscriptions {
         }
     }
 
-    /// Starts a watch. Returns the past events from index `since`, and a queue that receives future
-    /// events. No event is lost between the two, because this function runs on the thread that
-    /// applies log entries.
+    /// Starts a watch. Returns the past events from index `since`, and a queue for future events.
+    ///
+    /// No event can slip in between, because this runs on the thread that applies log entries.
     pub(crate) fn subscribe(
         &mut self,
         store: &Store,

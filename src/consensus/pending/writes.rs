@@ -127,8 +127,8 @@ impl PendingWrites {
 
     /// Refuses the writes that have timed out, and returns how many were refused.
     ///
-    /// A write stays pending instead if it may still be applied and has an `overdue` channel. Its
-    /// sender is then told of the timeout on that channel, and gets the write's result later.
+    /// A caller can opt to keep waiting by giving its write an `overdue` channel. If that write
+    /// might still be applied, it stays pending, and the channel is notified of the timeout.
     pub(crate) fn expire(&mut self, now: Duration, disk: DiskStatus) -> u64 {
         let mut expired = 0;
         let is_refused = |_: &u64, pending: &mut PendingWrite| {

@@ -79,11 +79,8 @@ impl LoadedKeys<'_> {
         session: &Session,
         report: &mut ChangeReport,
     ) -> Result<(PlannedChange, ChangedHooks), Exit> {
-        // Call `compare` before `HookGroups::fetch`, because `compare` retries during a leader
-        // election, and gives the clearest error if the cluster refuses the change.
-        //
-        // This first call lacks `hook_prefixes`, which come from the fetched groups. So it is
-        // repeated below if the keys file defines hooks.
+        // Make this request first, because it retries during a leader election, and gives the
+        // clearest error if the cluster refuses the change.
         let mut plan = self
             .compare(session)
             .await
@@ -91,6 +88,7 @@ impl LoadedKeys<'_> {
 
         let groups = HookGroups::fetch(session, self.wanted.api).await?;
         self.wanted.hook_prefixes = groups.list_trusted_prefixes(&self.wanted);
+        // If the file defines hooks, compare again, now that `hook_prefixes` is known.
         if !self.wanted.hook_prefixes.is_empty() {
             plan = self
                 .compare(session)
@@ -116,9 +114,8 @@ impl LoadedKeys<'_> {
     }
 
     async fn compare(&self, session: &Session) -> Result<PlannedChange, HistoryError> {
-        // `--debug` logs request and response bodies, which must not reveal secret values. So first
-        // send the request without logging its bodies, to learn whether an earlier apply has marked
-        // the keys as secret. If not, repeat the request with full logging.
+        // `--debug` logs request and response bodies, which could reveal secrets. Send the request
+        // without that logging first, to learn whether the keys are marked as secret.
         if session.prints_bodies() {
             let masked = session.with_secrecy(true);
             let plan = masked.client.diff_keys(&self.wanted).await?;

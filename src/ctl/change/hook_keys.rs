@@ -81,16 +81,15 @@ impl HookGroups {
                 continue;
             };
 
-            // Reject the change only if the invalid hook affects a trusted host, and otherwise just
-            // warn. A host is trusted if it is authenticated and may read the hook's prefix.
-            // Without this rule, anyone could block changes to a prefix by claiming to load hooks
-            // from it.
             let error = to_line(&format!("{}: {error}", change.key));
             let affects_trusted_host = change
                 .hosts
                 .iter()
                 .chain(&change.shadowed)
                 .any(|host| host.is_trusted);
+            // Reject the change only if it affects a trusted host: one that is authenticated and
+            // allowed to read the hook's prefix. Otherwise anyone could block changes by posing as
+            // a host that loads these hooks.
             if affects_trusted_host {
                 errors.push(error);
             } else {
@@ -191,9 +190,8 @@ impl HookGroups {
 }
 
 impl HookChange<'_> {
-    /// Records this hook in `changed`, so that the template check ignores the old definition that
-    /// hosts report. The check uses the new definition instead, unless the hook is being deleted.
-    /// Fails if the new definition is invalid.
+    /// Records this hook's new definition or deletion in `changed`, which is later used to check
+    /// templates. Fails if the new definition is invalid.
     fn add_to(
         &self,
         changed: &mut ChangedHooks,
@@ -201,6 +199,7 @@ impl HookChange<'_> {
         hides_values: bool,
     ) -> Result<(), String> {
         let name = to_hook_name(&self.key);
+        // Hosts still report the old definition, so tell the template check to ignore it.
         for host in &self.hosts {
             changed
                 .replaced

@@ -14,8 +14,8 @@ use crate::ctl::{Exit, GlobalOptions};
 use crate::fleet::history::{HistoryQuery, KeyDiff, UndoRequest};
 use crate::keys_file::list_parents;
 
-/// The maximum number of changed keys that `undo --wait` lists individually when it asks which
-/// hooks to wait for. For a larger change, it asks by the prefixes that the change history tracks.
+/// The maximum number of keys for which `undo --wait` looks up the affected hooks by key. For a
+/// larger change, it looks them up by key prefix.
 const AWAITED_KEYS_MAX: usize = 16;
 
 #[derive(Parser)]

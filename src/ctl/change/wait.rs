@@ -130,10 +130,6 @@ impl ChangeWait<'_> {
 
     /// Waits for the change whose outcome determines the exit status, and returns that change.
     /// Normally it is this command's own change.
-    ///
-    /// If the command changed nothing, or the cluster tracks no outcome for its change, waits for
-    /// the changes that were already in progress instead. Returns the first of those that did not
-    /// succeed.
     async fn find_decisive_change(
         &mut self,
         hooks: &AwaitedHooks,
@@ -147,6 +143,8 @@ impl ChangeWait<'_> {
                 return Ok(Some(followed));
             }
         }
+        // This command changed nothing, or its change has no tracked outcome. Wait for the changes
+        // that were already in progress, and return the first that does not succeed.
         hooks.adopt_earlier_changes(self.session, deadline).await
     }
 

@@ -16,9 +16,6 @@ pub(super) struct UnconfirmedWithdrawal {
     /// no particular hook is known to lag.
     pub(super) follower: Option<PendingFollower>,
     /// Whether the drain fails if the removal of the key stays unconfirmed.
-    ///
-    /// True only if the drained instance is healthy and another instance can take its traffic. The
-    /// last instance is exempt, because a load balancer may refuse to drop its last backend.
     pub(super) is_required: bool,
 }
 
@@ -26,8 +23,8 @@ impl UnconfirmedWithdrawal {
     /// Checks whether hooks, such as a load balancer's, have applied the removal of the drained
     /// service's key. Returns `None` if there is nothing left to wait for.
     ///
-    /// `index` is a store index at which the key was already gone, so the hooks must reach that
-    /// index. It is `None` if the key remains because another host announces it too.
+    /// `index` is the store index that the hooks must reach to see the removal. Pass `None` if the
+    /// key remains because another host announces it too.
     pub(super) async fn find(
         client: &Client,
         view: &View,
@@ -41,9 +38,8 @@ impl UnconfirmedWithdrawal {
             (Some(facts), _) if service.is_settling => facts.waits_for.clone(),
             (Some(_), _) if is_current => return Ok(None),
             (_, None) => return Ok(None),
-            // Ask the cluster whether the hooks that watch the service's key, such as a load
-            // balancer's, have applied the key's removal. The announcer's report does not tell,
-            // because it is stale or comes from an older release.
+            // The announcer's report is stale or comes from an older release, so ask the cluster
+            // whether the hooks have reached `index`.
             (_, Some(index)) => {
                 let api = service.api.unwrap_or_default();
                 match client
@@ -59,6 +55,8 @@ impl UnconfirmedWithdrawal {
             }
         };
 
+        // Require confirmation only for a healthy instance that is not the service's last. A load
+        // balancer might refuse to drop its last backend.
         let is_healthy = is_current && service.is_failing != Some(true);
         Ok(Some(Self {
             label: service.label(),
@@ -67,9 +65,10 @@ impl UnconfirmedWithdrawal {
         }))
     }
 
-    /// Returns whether all hooks that the drain waits for are failing. Checking `follower` is
-    /// enough, because `select_awaited` picks a healthy hook if any is pending.
+    /// Returns whether all hooks that the drain waits for are failing.
     pub(super) fn is_stuck(&self) -> bool {
+        // Checking one hook is enough: `follower` is a failing hook only if no healthy one is
+        // pending.
         self.follower
             .as_ref()
             .is_some_and(|follower| follower.is_failing)

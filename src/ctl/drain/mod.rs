@@ -182,9 +182,8 @@ impl OperatorDrain<'_> {
                     }
                     cause
                 }
-                // Keep retrying during a cluster outage if this drain was already waiting (`shown`
-                // holds the reason). It may be waiting for a member's reboot, which can itself
-                // cause the outage.
+                // Keep retrying during an outage if an earlier attempt was told to wait. The drain
+                // might be waiting for a member's reboot, which can itself cause the outage.
                 Err(error) if error.fault() == Fault::Unavailable && !shown.is_empty() => {
                     String::from("the cluster is not available")
                 }
@@ -199,12 +198,10 @@ impl OperatorDrain<'_> {
         }
     }
 
-    /// Returns a warning for each withdrawn service that may still get traffic, because a hook such
-    /// as a load balancer's has not confirmed the withdrawal.
+    /// Returns a warning for each withdrawn service that might still get traffic, because a hook
+    /// such as a load balancer's has not confirmed the withdrawal.
     ///
-    /// Without `--force`, fails instead if the service is healthy and has another instance. A
-    /// service's last instance causes only a warning, because a load balancer may refuse to drop
-    /// its last backend.
+    /// Without `--force`, fails instead if the service is healthy and has another instance.
     fn check_followers(&self, remainder: &DrainRemainder) -> Result<Vec<String>, Exit> {
         let mut warnings = Vec::new();
         let name = self.name;
@@ -230,8 +227,7 @@ fn describe_harm(blocker: &ListedBlocker) -> String {
 }
 
 /// Appends the keys and locks that the drained host still holds to the success message `done`.
-/// Returns the message as an error if the host still announces a service and is still sending
-/// status reports.
+/// Returns that message as an error if the host still sends status reports and announces a service.
 fn describe_remainder(done: String, remainder: &DrainRemainder) -> Result<String, Exit> {
     if remainder.keys.is_empty() && remainder.others.is_empty() {
         return Ok(done);

@@ -22,11 +22,8 @@ use crate::proto::RangeRequest;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The maximum time to wait for a drained host's locks and unreported keys to disappear. An
-/// unreported key is an expiring key that mentions the host's name or address, but is missing from
-/// the host's status report.
-///
-/// The wait is short, because the processes that own these locks and keys may ignore drains.
+/// The maximum wait for a drained host's locks to disappear, along with any of its keys that its
+/// status report omits. The wait is short, because the processes that own them may ignore drains.
 const UNREPORTED_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The conventional directories for services and locks. They are searched recursively for keys that
@@ -40,9 +37,8 @@ const STILL_SET: &str = "still set; it expires unless a process renews it";
 pub(super) struct DrainRemainder {
     /// The service keys from the host's report that are still announced.
     pub(super) keys: BTreeMap<String, String>,
-    /// The locks that the host still holds, and the service keys that seem to belong to the host
-    /// but are missing from its status report. A key seems to belong to the host if it can expire
-    /// and mentions the host's name or address.
+    /// The locks that the host still holds, and the service keys that its status report omits.
+    /// Those keys are a guess: they can expire, and they mention the host's name or address.
     pub(super) others: BTreeMap<String, String>,
     /// Whether the host is sending status reports. If it is not, it may be unaware of the drain.
     pub(super) is_reporting: bool,
@@ -62,11 +58,10 @@ enum KeyState {
 pub(super) struct WithdrawalWatch<'a> {
     client: &'a Client,
     name: &'a str,
-    /// The paths in which the next poll looks for the host's service and lock keys, in case the
-    /// host's status report omits some.
+    /// The paths to search for keys that the host's status report omits.
     ///
-    /// `None` before the first poll, which searches all of `list_directories`. Each later poll
-    /// rechecks only the keys that the previous poll found.
+    /// `None` before the first poll, which searches whole directories. Afterwards, this holds only
+    /// the keys that the previous poll found.
     search_paths: Option<BTreeSet<String>>,
     /// The longest stop delay of the host's services: the time that load balancers get to notice
     /// that a service's key is gone.
@@ -83,9 +78,11 @@ impl<'a> WithdrawalWatch<'a> {
         }
     }
 
-    /// Waits until the host's service keys are gone and the announcers' `--stop-delay` has passed.
-    /// Also waits until all healthy hooks that read those keys, such as a load balancer's, have
-    /// applied the removal.
+    /// Waits until all of these hold:
+    ///
+    /// - The host's service keys are gone.
+    /// - The announcers' `--stop-delay` has passed.
+    /// - All healthy hooks that read the keys, such as a load balancer's, have applied the removal.
     ///
     /// `patience` limits the wait for the keys. If `is_forced` is set, it also limits the wait for
     /// the hooks.

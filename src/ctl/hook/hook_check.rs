@@ -264,8 +264,8 @@ fn warn_of_unknown_services(global: &GlobalOptions, plans: &[StatePlan]) -> Resu
     })
 }
 
-/// Warns about each hook that finds no keys although similar keys exist. A similar key is in the
-/// other keyspace (v2 or v3), or differs by a leading slash.
+/// Warns about each hook that finds no keys because it seems to look in the wrong place. For
+/// example, it watches `/app` in v2, but the keys are in v3, or lack the leading slash.
 ///
 /// Prints nothing if the cluster is unreachable.
 fn warn_of_keys_elsewhere(
@@ -290,12 +290,13 @@ fn warn_of_keys_elsewhere(
     })
 }
 
-/// Opens a session, and fetches the member list only if some hook uses v2. If all hooks use v3, the
-/// server may be an upstream etcd that does not serve that list.
+/// Opens a session for reading the keys of these hooks.
 async fn open(global: &GlobalOptions, plans: &[StatePlan]) -> Result<Session, Exit> {
     if plans.iter().any(|plan| plan.subject.api == Api::V2) {
         return Session::open(global).await;
     }
+    // Do not fetch the member list. All hooks use v3, so the server might be an upstream etcd that
+    // does not serve that list.
     Ok(Session::new(global))
 }
 

@@ -365,9 +365,9 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
         uses_v2,
         ConnectRetry::UntilReached,
         async |client, shutdown| {
-            // Read hook definitions only through endpoints that prove the server's identity, so
-            // that nobody can serve forged hooks. The fallback to the unverified `client` is safe,
-            // because an attempt to read definitions through it is refused with an explanation.
+            // Hook definitions must come from a server with a verified identity, or they could be
+            // forged. If there is none, `client` is only a placeholder: the hook loader refuses to
+            // read definitions through it.
             let verified = key_hooks::to_verified_client(global, &client)
                 .unwrap_or_else(|| Arc::clone(&client));
             let ended = run_hooks(set, loaded, client, verified, shutdown, print_line).await;

@@ -70,9 +70,8 @@ pub(crate) async fn check_template_keys(
         for used in uses.iter().filter(|used| used.api == wanted.api) {
             warn_of_removal(used, changes);
 
-            // Checking a template requires knowing which keys its hook reads. Guess those keys if
-            // no host has reported them. That happens if the hosts run a release older than 0.4.0,
-            // or have been down since the members started.
+            // Guess which keys the template's hook reads, if no host has reported them. The hosts
+            // may be older than 0.4.0, or may have been down since the members started.
             let mut templates = hooks.iter().flat_map(|hook| &hook.inputs.templates);
             if !templates.any(|template| template.key == used.key)
                 && let Some(hook) = guess_hook(used, wanted)
@@ -140,10 +139,10 @@ async fn fetch_hooks(session: &Session, wanted: &WantedKeys) -> Result<Vec<Rende
     Ok(hooks)
 }
 
-/// Adds the warnings that hosts have reported for `hook` to `review`.
+/// Adds to `review` the warnings that hosts have reported for `hook`.
 ///
-/// Set `is_checked` if the templates stored in keys were just checked against the change. The
-/// hosts' warnings about those templates are then outdated, and are skipped.
+/// If `is_checked` is set, skips warnings about templates that are stored in keys. Those templates
+/// were just checked against the change, so the hosts' warnings are outdated.
 fn add_reported(review: &mut Review<'_>, hook: &RenderingHook, is_checked: bool) {
     let is_about_stored = |warning: &str| {
         let templates = hook.inputs.templates.iter();

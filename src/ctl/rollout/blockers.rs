@@ -129,11 +129,9 @@ impl Waiters<'_> {
         }
 
         // Below cluster version 6, the cluster sends no advice, so choose it here.
-        //
-        // `rollout release` continues without the blocking host. Suggest it only if that host has
-        // stopped reporting, is broken or is drained. Releasing a host in the middle of its turn
-        // would take two hosts out of service at once.
         let awaited = self.obstacle.host()?;
+        // Suggest skipping the blocking host only if it is silent, broken or drained. Skipping a
+        // host in the middle of its turn would take two hosts out of service at once.
         if !silent.has(awaited) && !self.may_need_operator() {
             return None;
         }

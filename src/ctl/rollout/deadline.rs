@@ -17,19 +17,15 @@ use crate::fleet::rollout::{HookResult, HookStage, Overview, Phase};
 /// The limit does not apply while a reachable host is applying a change.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
 
-/// How long `etcdctl` waits without seeing progress in either of these cases, unless `--timeout` is
-/// set:
+/// How long `etcdctl` waits without progress for a hook that holds a turn but has no status report,
+/// unless `--timeout` is set. It exceeds the sum of a turn's default timeouts, so that a slow hook
+/// is not mistaken for a dead one.
 ///
-/// - The hook that holds a turn has no status report, and so may be dead.
-/// - The leader is waiting for a hook's service to become healthy.
-///
-/// The limit exceeds the sum of a turn's default timeouts, so that a slow hook is not mistaken for
-/// a dead hook.
+/// The same limit applies while the leader waits for a hook's service to become healthy.
 const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
 
-/// How long before its deadline `etcdctl` starts trying to extend the wait for a rollout. It
-/// extends the wait only if a poll shows a hook still at work. Starting early leaves time to retry
-/// that poll during a short cluster outage.
+/// How long before the deadline `etcdctl` starts checking whether to extend it. Starting early
+/// leaves time to retry the check during a short cluster outage.
 const EXTENSION: Duration = Duration::from_secs(60);
 
 /// The maximum time for one poll request, after which it is retried at another member.
@@ -128,16 +124,14 @@ impl WaitDeadline {
     }
 }
 
-/// Returns whether a hook is in a step that has its own timeout, so that `etcdctl` should keep
-/// waiting. There are two such steps:
-///
-/// - A hook outside any rollout is applying a change or rolling back.
-/// - The leader is waiting for a hook's service to become healthy. This counts only until `idle`,
-///   the time since the last progress, reaches `UNOBSERVED_TURN_LIMIT`.
+/// Returns whether `etcdctl` should keep waiting, because a hook is in a step that has its own
+/// timeout. `idle` is the time since the last progress.
 fn has_running_step(overview: &Overview, hooks: &[HookResult], idle: Duration) -> bool {
+    // Look for a hook that is applying or rolling back a change outside any rollout.
     let is_running = list_unregistered(overview, hooks)
         .iter()
         .any(|hook| matches!(hook.stage, HookStage::Changing | HookStage::RollingBack));
+    // `Observing` means that the leader is waiting for the hook's service to become healthy.
     let is_observed = hooks.iter().any(|hook| hook.stage == HookStage::Observing);
 
     is_running || (is_observed && idle < UNOBSERVED_TURN_LIMIT)
@@ -155,8 +149,7 @@ fn has_live_turn(overview: &Overview, reports: &[Host], idle: Duration) -> bool 
         .any(|(host, hook)| is_hook_alive(reports, host, hook).unwrap_or(trusts_records))
 }
 
-/// Lists the running turns as (host name, hook name). Includes any turn in another rollout that a
-/// host in `overview` is waiting for. Skips turns that are known to be stuck.
+/// Lists the running turns as (host name, hook name), except those that are known to be stuck.
 fn list_running_turns(overview: &Overview) -> Vec<(String, String)> {
     let mut turns = Vec::new();
 
@@ -168,6 +161,7 @@ fn list_running_turns(overview: &Overview) -> Vec<(String, String)> {
             .filter(|host| matches!(host.phase, Phase::Changing | Phase::RollingBack))
             .filter(|host| !host.is_drained && host.waits_for.is_none())
             .map(|host| (host.name.as_str(), rollout.group.hook.as_str()));
+        // Also count the turns that this rollout's hosts are waiting for, even in other rollouts.
         let awaited = waits.iter().filter_map(Waiters::awaited_turn);
 
         for (host, hook) in running.chain(awaited) {

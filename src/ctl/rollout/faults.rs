@@ -132,10 +132,7 @@ fn find_fault<'a>(rollout: &ListedRollout, host: &'a ListedHost) -> Option<HostF
 }
 
 /// Returns whether a turn, a reboot or a failed change explains why a service instance of the host
-/// `name` is missing.
-///
-/// An instance that is missing for no known reason may have been retired. Only then does the caller
-/// suggest `rollout release`, which makes other hosts stop waiting for this host.
+/// `name` is missing. Without such an explanation, the instance might have been retired.
 fn is_changing_or_faulty(overview: &Overview, name: &str) -> bool {
     let is_out = overview.out.iter().any(|out| out.host == name);
     let has_unfinished_change = overview

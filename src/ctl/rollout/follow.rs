@@ -31,11 +31,8 @@ pub(crate) struct AwaitedHooks {
     query: ProgressQuery,
     /// The rollouts that the awaited hooks take part in.
     groups: Vec<Group>,
-    /// The IDs of the changes that were already rolling out when this command started.
-    /// `adopt_earlier_changes` waits for their outcomes.
-    ///
-    /// The IDs are fetched at the start, because a later query would miss a change that has been
-    /// undone in the meantime.
+    /// The IDs of the changes that were already rolling out when this command started. They are
+    /// saved because a later query would miss any that have since been undone.
     earlier_changes: Vec<u64>,
 }
 

@@ -73,14 +73,9 @@ impl FollowedChange {
         }
     }
 
-    /// Returns whether it is too early to know which hooks the change affects. That is so in two
-    /// cases:
-    ///
-    /// - The leader lists no hooks for the change yet.
-    /// - An undrained host was asked to reread its keys, and has not confirmed doing so.
-    ///
-    /// While this returns true, the caller extends a short `--timeout` to `CONFIRMATION_MIN`.
+    /// Returns whether it is too early to know which hooks the change affects.
     pub(super) fn awaits_confirmation(&self) -> bool {
+        // Look for a host that was asked to reread its keys, and has not confirmed doing so.
         let is_unconfirmed = |rollout: &ListedRollout| {
             rollout
                 .hosts
@@ -336,12 +331,12 @@ impl FollowedChange {
             is_late || matches!(hook.stage, HookStage::Failed | HookStage::Unable)
         };
 
-        // Show the details of failures from store index `min_index` on. Normally show all failures,
-        // because a hook may have been failing since before this change. Leave out those earlier
-        // failures if this change is itself suspected of causing a failure, or if a later change
-        // has superseded it.
+        // By default, show failures of any age, because a hook might have been failing since before
+        // this change.
         let mut min_index = 0;
         if self.is_suspect() || self.is_superseded() {
+            // This change is the suspected cause, or has been superseded. Failures from before it
+            // are then irrelevant, so start at its store index.
             min_index = read_change(session, self.id)
                 .await
                 .map_or(0, |change| change.index);

@@ -145,9 +145,8 @@ pub(super) fn summarize_hook(hook: &HookResult) -> String {
     to_line(&line)
 }
 
-/// Returns lines that explain a hook's problem to the user. If the hook has failed, the lines show
-/// the failed step and its output. Failures from before store index `min_index` are ignored. If
-/// there is no failure to show, the lines suggest diagnostic commands.
+/// Returns lines that explain a hook's problem to the user. Ignores failures from before store
+/// index `min_index`.
 pub(super) async fn detail_hook(
     session: &Session,
     hook: &HookResult,
@@ -155,6 +154,7 @@ pub(super) async fn detail_hook(
 ) -> Vec<String> {
     let mut lines = Vec::new();
     if hook.stage == HookStage::Failed {
+        // Show the failed step and its output.
         lines = describe_failure(session, &hook.host, &hook.group.hook, min_index).await;
     }
 

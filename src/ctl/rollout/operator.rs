@@ -138,9 +138,8 @@ pub(super) async fn release_everywhere(
     }
 
     let mut text = format!("Host {name} released: no rollout or reboot waits for it");
-    // Releasing a host can remove its service instances from the cluster's records. Fetch the
-    // records again, to tell the user which instances were removed. Ignore a failed fetch, because
-    // `rollout release` itself has already succeeded.
+    // Tell the user which of the host's service instances the cluster has now forgotten. Ignore a
+    // failed fetch, because the release itself has succeeded.
     if let Ok(after) = session.client.fetch_rollouts().await {
         let remaining = list_instance_keys(&after, name);
         for key in remembered.iter().filter(|key| !remaining.contains(key)) {

@@ -70,8 +70,7 @@ impl WaitReport {
     /// Builds and stores the failure message, with `remarks` at its end. Does nothing if the wait
     /// succeeded.
     ///
-    /// Set `has_host_list` if the caller prints all hosts itself. The message then names only the
-    /// hosts for which it can suggest a command to the operator.
+    /// Set `has_host_list` if the caller prints the state of every host itself.
     pub(super) async fn explain(
         &mut self,
         session: &Session,
@@ -110,6 +109,7 @@ impl WaitReport {
             });
             let notes = hosts.filter_map(|host| {
                 let remedy = self.advise(rollout, host);
+                // Repeat a host from the caller's list only if there is a command to suggest.
                 if has_host_list && remedy.is_empty() {
                     return None;
                 }
@@ -309,8 +309,9 @@ impl WaitReport {
         format!("{name}: {notes}{}", reason.unwrap_or_default())
     }
 
-    /// Returns whether the wait timed out while `host` was idle, and had not answered `etcdctl`'s
-    /// request to reread its keys. If so, the host's reported phase may be stale.
+    /// Returns whether the wait timed out without an answer from `host`, although the host was
+    /// idle. `etcdctl` asks each host to reread its keys, and without an answer the host's reported
+    /// phase could be stale.
     fn is_unresponsive(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         self.outcome == WaitOutcome::TimedOut
             && !host.has_turn

@@ -16,9 +16,8 @@ use crate::host::stderr;
 pub(super) struct WaitProgress {
     /// The last printed state, by hook and host name.
     printed: BTreeMap<(Group, String), &'static str>,
-    /// All host states and wait reasons seen so far. Progress extends the wait's default deadline,
-    /// so only a new entry counts as progress. A host that keeps retrying could otherwise prolong
-    /// the wait forever.
+    /// All host states and wait reasons seen so far. Only a new entry counts as progress, so that a
+    /// host that keeps retrying cannot extend the deadline forever.
     seen: BTreeSet<(Group, String)>,
     /// The warnings about stuck hosts from the last poll, kept to avoid repeating them.
     stuck: BTreeSet<String>,
@@ -128,9 +127,6 @@ pub(super) fn list_steps<'a>(
 }
 
 /// Returns a host's status line while `etcdctl` waits for a rollout.
-///
-/// A host's recorded state may belong to an earlier change, so `etcdctl` asks the hosts to reread
-/// their keys. An idle host is shown as "waiting" until it confirms that it has done so.
 fn find_step<'a>(
     targets: &WaitTargets,
     rollout: &'a ListedRollout,
@@ -148,6 +144,8 @@ fn find_step<'a>(
     if step.is_left_out {
         step.state = name_stage(HookStage::Silent);
     } else if targets.is_unconfirmed(rollout, host) && !is_running {
+        // Show "waiting" until the host confirms that it has reread its keys. Its recorded state
+        // could still belong to an earlier change.
         return step;
     } else if !targets.is_pending(rollout, host) {
         step.state = name_stage(HookStage::Applied);

@@ -35,11 +35,8 @@ pub(super) struct WaitTargets {
     /// The version that hosts must apply, for each set of watched keys: a store index, and the
     /// digest of the values at that index.
     states: BTreeMap<Vec<Subject>, (u64, String)>,
-    /// The index of the last recorded change to each set of watched keys.
-    ///
-    /// It serves as a fallback for hosts whose release is too old to confirm that they are up to
-    /// date. If the user also lacks permission to see the digest of such a host's keys, the host
-    /// counts as up to date once it has applied this index.
+    /// The index of the last recorded change to each set of watched keys. If there is no better way
+    /// to check a host, it counts as up to date once it has applied this index.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
     /// The progress of each awaited hook, as reported by the cluster. Empty below cluster version
@@ -56,17 +53,14 @@ struct RolloutProbe {
     hosts: BTreeMap<String, HostConfirmation>,
 }
 
-/// A host's confirmation that it has reread its keys at the request of `etcdctl`.
-///
-/// - `index` is the store index of the keys that the host had read.
-/// - `applied_index` is the store index that the host had applied when it confirmed.
-/// - `has_applied` becomes true once the host has applied the keys at `index`.
-///
-/// The first confirmation is kept across polls, so that `etcdctl` waits only for `index`, even if
-/// the host moves on to later changes.
+/// A host's confirmation that it has reread its keys at the request of `etcdctl`. Only the first
+/// confirmation is kept, so that later key changes do not prolong the wait.
 struct HostConfirmation {
+    /// The store index of the keys that the host had read.
     index: u64,
+    /// The store index that the host had applied when it confirmed.
     applied_index: Option<u64>,
+    /// Whether the host has applied the keys at `index` by now.
     has_applied: bool,
 }
 
@@ -103,19 +97,17 @@ impl WaitTargets {
         Ok(())
     }
 
-    /// Looks up in the change history the index at which each host's watched keys last changed. A
-    /// host that has applied this index counts as up to date. Works only for keys that the history
-    /// tracks. Call this after [`WaitTargets::read`].
+    /// Looks up when the watched keys last changed, to find the index that hosts on old releases
+    /// must reach. Works only for keys that the change history tracks.
     ///
-    /// This test is a fallback, for a host on which both usual tests are unavailable:
-    ///
-    /// - The host's release is too old to confirm that it is up to date (`lacks_rule`).
-    /// - The digest of the host's keys (`host.state`) is hidden from the user, so it cannot be
-    ///   compared.
+    /// Call this after [`WaitTargets::read`].
     pub(super) async fn read_changes(&mut self, session: &Session, overview: &Overview) {
         for rollout in &overview.rollouts {
             for host in &rollout.hosts {
                 let subjects = self.list_subjects(rollout, host);
+                // The index is needed only if there is no other way to check the host. That is so
+                // if the host is too old to send confirmations (`lacks_rule`), and the digest of
+                // its keys (`state`) is hidden from this user.
                 if host.lacks_rule
                     && host.state.is_empty()
                     && let Some((index, _)) = self.states.get(&subjects)
@@ -157,10 +149,9 @@ impl WaitTargets {
                 hosts: BTreeMap::new(),
             });
 
-            // A probe is a numbered request for hosts to confirm that they are up to date. If this
-            // command's earlier probe (`old`) has a higher number than the cluster's latest, a
-            // restore from backup has lost it. Discard `old` in that case, so that the next poll
-            // sends a new probe.
+            // Forget the earlier request for confirmations (`old`) if its number is ahead of the
+            // cluster's. A restore from backup has lost that request, so the next poll must send a
+            // new one.
             let old = known.remove(&rollout.group);
             let Some(mut probe) = new.or(old.filter(|old| old.number <= rollout.probe)) else {
                 continue;
@@ -230,12 +221,11 @@ impl WaitTargets {
         is_silent && !has_halted
     }
 
-    /// Lists the pending and failed hooks that are not registered in any rollout. A hook whose host
-    /// has stopped reporting counts as pending, unless `etcdctl` has given up waiting for it
-    /// (`left_out`).
+    /// Lists the pending and failed hooks that are not registered in any rollout.
     pub(super) fn list_unfinished_hooks(&self, overview: &Overview) -> Vec<&HookResult> {
         let mut hooks = list_unregistered(overview, &self.hooks);
         hooks.retain(|hook| {
+            // If a host has stopped reporting, its hook is pending until `etcdctl` gives up on it.
             let is_missed = hook.stage == HookStage::Silent && !self.left_out.contains(hook);
             is_missed || is_unfinished(hook.stage)
         });
@@ -276,9 +266,8 @@ impl WaitTargets {
             return is_final && is_settled(host) && self.has_applied(rollout, host);
         }
 
-        // The rollout has skipped this host after a failure (`set_aside`). Return false if the host
-        // has since been queued for another attempt. Check `waits_for` to find out, because
-        // `set_aside` stays set while the host is queued.
+        // The rollout has skipped this host after a failure. `set_aside` stays set even if the host
+        // is queued for another attempt, so check for that separately.
         let is_queued = host.waits_for.is_some() && !awaits_retry(host);
         let has_failed_earlier = self
             .find_state(rollout, host)
@@ -299,14 +288,14 @@ impl WaitTargets {
             return false;
         };
 
-        // If the host has the expected values (its digest `host.state` matches), do not require it
-        // to reach `target_index`. A host's index can lag behind the store's, because the host sees
-        // only changes to the keys that it watches.
         let target_index = self.find_changed(rollout, host).unwrap_or(*index);
         let has_reached_index = host.applied_index >= Some(target_index);
         if host.state.is_empty() {
+            // The digest of the host's keys is hidden from this user, so rely on the index.
             has_reached_index && is_settled(host)
         } else if host.state == *state {
+            // The host has the expected values. Ignore its index, which can lag because the host
+            // sees only changes to the keys that it watches.
             is_settled(host)
         } else {
             has_reached_index
@@ -377,10 +366,9 @@ impl WaitTargets {
             return Ok(None);
         };
 
-        // `host` does not report the expected digest, which suggests that the awaited values were
-        // overwritten. Reread the keys to confirm this, because there are two other explanations:
-        // the host may watch different keys, or this user may lack permission to see the host's
-        // digest.
+        // Reread the keys to confirm that the awaited values were overwritten. An unexpected digest
+        // from `host` does not prove it: the host could watch different keys, or its digest could
+        // be hidden from this user.
         let (_, current_digest) = read_keys(client, &self.list_subjects(rollout, host)).await?;
         let has_changed = self
             .find_state(rollout, host)
@@ -450,8 +438,8 @@ impl WaitTargets {
             .filter(|key| **key != group.key && !host.lacks_rule);
         let mut keys = Vec::from_iter([&group.key].into_iter().chain(others));
 
-        // Check whether the user lacks read permission for some of the hook's keys. If so, the
-        // cluster has blanked `host.state`, the digest of those keys.
+        // The cluster blanks `host.state`, the digest of the hook's keys, unless the user is
+        // allowed to read all of them.
         let is_digest_hidden = rollout.hosts.iter().any(|host| host.state.is_empty());
         if is_digest_hidden {
             let mut parts = Vec::new();
@@ -477,10 +465,9 @@ impl WaitTargets {
 }
 
 /// Returns whether a host has applied its files, and neither holds a turn nor waits for one.
-///
-/// The phase `Applied` alone is not enough, because it may be stale after a restore from backup.
-/// The cluster then treats the host as holding a turn until the host reports again.
 fn is_settled(host: &ListedHost) -> bool {
+    // `Applied` can be stale after a restore from backup. `has_turn` catches that case, because the
+    // cluster sets it until the host reports again.
     host.phase == Phase::Applied && !host.has_turn && host.waits_for.is_none()
 }
 

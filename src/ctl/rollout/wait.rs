@@ -28,15 +28,15 @@ pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// It applies even if `--timeout` is shorter.
 pub(super) const CONFIRMATION_MIN: Duration = Duration::from_secs(2);
 
-/// The maximum time by which `etcdctl` delays reporting a halt, to let the failed host reread its
-/// hook file and keys.
+/// The longest that `etcdctl` waits for the failed host to reread its hook file and keys, before
+/// reporting a halt.
 ///
-/// If the hook file has just been corrected, rereading it may end the halt. The delay is limited,
-/// because the host may be down.
+/// A hook file that was just corrected may end the halt. The wait needs a limit, because the host
+/// may be down.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
 
-/// The extra time that `etcdctl` waits before it reports a failed host that a rollout has skipped.
-/// The host may be about to retry, and the cluster does not say whether it will.
+/// How long `etcdctl` waits before it reports a host as failed and skipped. The host may be about
+/// to retry, and the cluster does not say whether it will.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
 /// How long a hook may be unable to start a change before it counts as failed. This gives the hook
@@ -95,8 +95,8 @@ pub(super) async fn run(
         .print(session.output)
 }
 
-/// Fails if the key seems to have been written with the wrong API: it is missing from the keyspace
-/// (v2 or v3) that each selected hook watches, but exists in the other keyspace.
+/// Fails if the key seems to have been written with the wrong API. For example, all selected hooks
+/// watch the key in v2, but it exists only in v3.
 ///
 /// Without this check, the wait would succeed although the hosts have rendered only their
 /// templates' default values.
@@ -223,9 +223,11 @@ impl AwaitedRollouts {
         Ok(report)
     }
 
-    /// Polls the cluster and updates `overview` until the rollouts succeed or fail, or `deadline`
-    /// passes. The optional string explains a timeout, for example with the error of a failed
-    /// request.
+    /// Polls the cluster, updating `overview`, until the rollouts succeed or fail, or `deadline`
+    /// passes.
+    ///
+    /// Returns the outcome. A timeout can come with an explanation, such as the last request's
+    /// error.
     async fn poll(
         &self,
         session: &Session,

@@ -188,8 +188,8 @@ fn select_hooks(flags: &RenderFlags, keys: &SiteKeys) -> Result<Hooks, Exit> {
 
 /// Creates the directory of `--out`, and returns its canonical path.
 fn create_root(out: &Path) -> Result<PathBuf, Exit> {
-    // Use 0700 to keep rendered secrets private. A hook may give a secret file a world-readable
-    // mode, and rely on the permissions of its directory on the real host.
+    // Use 0700, because a rendered file can contain secrets and still be world-readable. On the
+    // real host, such a file relies on its directory's permissions.
     let created = DirBuilder::new().recursive(true).mode(0o700).create(out);
     let root = created
         .and_then(|()| out.canonicalize())

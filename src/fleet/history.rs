@@ -47,11 +47,9 @@ pub(crate) struct WantedKeys {
     /// The name of the applied file, used to detect when two files manage the same prefix.
     #[serde(default)]
     pub(crate) file: String,
-    /// The prefixes that hold hook definitions.
-    ///
-    /// Hosts run a hook from a key only if the key has an authenticated author. So if a key below
-    /// these prefixes lacks one, an authenticated `apply` rewrites the key even if its value is
-    /// unchanged.
+    /// The prefixes that hold hook definitions. Hosts run only definitions that have an
+    /// authenticated author. To give them one, an authenticated `apply` also rewrites the unchanged
+    /// keys below these prefixes that lack it.
     #[serde(
         default,
         rename = "hookPrefixes",
@@ -122,9 +120,8 @@ pub(crate) struct ApplyRequest {
 }
 
 impl KeyDiff {
-    /// Returns whether this diff rewrites a key with its current value, and involves no TTL or
-    /// lease. The purpose of such a write is to give the value an authenticated author. Hosts run a
-    /// hook that is defined in a key only if it has such an author.
+    /// Returns whether this diff rewrites a permanent key with its current value. `apply` does that
+    /// to give a hook definition an authenticated author, without which hosts do not run it.
     pub(crate) fn is_rewrite(&self) -> bool {
         self.after.is_some()
             && self.before == self.after

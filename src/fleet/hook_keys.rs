@@ -86,11 +86,10 @@ pub(crate) struct HookGroup {
 pub(crate) struct GroupHost {
     pub(crate) name: String,
     pub(crate) address: Option<String>,
-    /// Whether the host has authenticated under its name, and may read the prefix that it loads
-    /// hooks from.
+    /// Whether the host has authenticated under its name, and is allowed to read the prefix that it
+    /// loads hooks from.
     ///
-    /// `etcdctl` refuses an invalid hook definition only if it affects a trusted host. Without that
-    /// rule, anyone could block writes to a prefix by claiming to load hooks from it.
+    /// Reports from untrusted hosts must not block a change, because anyone could forge them.
     pub(crate) is_trusted: bool,
     /// The reason why the host currently cannot load updated hook definitions, if any.
     pub(crate) fault: Option<String>,

@@ -8,9 +8,8 @@ pub(crate) mod renewal;
 pub(crate) mod report;
 pub(crate) mod rollout;
 
-/// The factor that converts wall time to a v3 revision. A restore from backup derives the store's
-/// new revision from the clock, so that the revision jumps past any that clients have seen.
+/// The factor by which a restore from backup converts wall time to the store's new v3 revision. The
+/// revision then jumps past any that clients have seen.
 ///
-/// Announcers rely on this jump. After a restore, they assume that a key came from the backup if
-/// the revision of its last write is far below the current revision.
+/// Announcers rely on the size of this jump to recognize keys that came from the backup.
 pub(crate) const RESTORE_REVISIONS_PER_SECOND: u64 = 50_000;

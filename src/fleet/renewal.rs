@@ -31,9 +31,8 @@ pub(crate) struct RenewalResults {
     /// The index of each key after its renewal, in request order, or `None` if the key was not
     /// renewed.
     pub(crate) indices: Vec<Option<u64>>,
-    /// The revision of the rollout and drain records at which any host's drain last changed. This
-    /// revision may be stale if no key was renewed, because the member may then have responded
-    /// without going through Raft.
+    /// A revision number that increases whenever any host's drain changes. It can be stale if no
+    /// key was renewed, because such a response can bypass Raft.
     pub(crate) drains: u64,
 }
 
@@ -44,8 +43,8 @@ pub(crate) struct RenewalResults {
 pub(crate) struct RenewalReceipt {
     /// The key's index after the renewal.
     pub(crate) index: u64,
-    /// The revision of the rollout and drain records at which any host's drain last changed. When
-    /// it increases, the announcer checks whether its own host is drained.
+    /// A revision number that increases whenever any host's drain changes. The announcer then
+    /// checks whether its own host is drained.
     pub(crate) drains: u64,
     /// The time until the announcer should send its next renewal.
     pub(crate) next_ms: u64,

@@ -158,9 +158,8 @@ impl FollowerProgress {
     /// Returns whether every hook that watches the announced key has either applied the key's
     /// change or is failing.
     ///
-    /// An announcer waits for this after adding its key. After removing the key, it uses the
-    /// stricter `is_confirmed`, because a load balancer with a failing hook may still send traffic
-    /// to the service.
+    /// This is enough after adding the key. After removing it, use `is_confirmed`, because a load
+    /// balancer with a failing hook could still send traffic to the service.
     pub(crate) fn is_confirmed_or_failing(&self) -> bool {
         !self.lacks_reports && self.pending.iter().all(|follower| follower.is_failing)
     }

@@ -43,10 +43,9 @@ pub(crate) struct ListedFailure {
 
 impl StepFailure {
     /// Truncates the step, reason and output to the size limits of a report.
-    ///
-    /// The names of the hook's keys are not truncated. Read access to those keys decides who may
-    /// see the output, so a truncated name could reveal the output to more users.
     pub(super) fn bound(&mut self) {
+        // Leave `self.keys` intact, because read access to those keys decides who can see the
+        // output. With a truncated name, the wrong key's permissions would be checked.
         clean(&mut self.step, NAME_BYTES_MAX);
         clean(&mut self.reason, DETAIL_BYTES_MAX);
         bound_output(&mut self.output);

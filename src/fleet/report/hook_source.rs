@@ -68,11 +68,10 @@ impl HookSource {
 }
 
 impl Item {
-    /// Describes the faults of this unhealthy hook, service or other status entry. Most entries
-    /// have one fault. The `hooks-from` entry, which reports on loading hooks from keys, can have
-    /// one for each rejected definition.
+    /// Describes the faults of an unhealthy item in a host's report, such as a hook or a service.
     pub(super) fn list_faults(&self) -> Vec<(Level, String)> {
         match &self.hooks_from {
+            // This item is about loading hooks from keys. Each rejected hook is a separate fault.
             Some(source) if self.state == INCOMPLETE => source.list_rejections().collect(),
             Some(_) | None => vec![(self.level, format!("{}: {}", self.name, self.describe()))],
         }

@@ -41,8 +41,8 @@ pub(crate) struct Sightings(BTreeMap<String, BTreeMap<u64, Sighting>>);
 #[derive(Clone, Copy)]
 enum Sighting {
     Heard(Instant),
-    /// This member has never heard from the daemon process, or has forgotten it. Holds the time at
-    /// which `has_ended` first asked about the process. Its silence is measured from then.
+    /// A daemon process that this member has never heard from, or has forgotten. It counts as
+    /// silent since the given time, when `has_ended` first asked about it.
     Missed(Instant),
 }
 
@@ -98,12 +98,10 @@ impl Sightings {
         }
     }
 
-    /// Returns whether the daemon process `id` can be presumed to have exited. Called when a second
-    /// daemon, which has run for `uptime`, uses the same name `host`.
+    /// Returns whether the daemon process `id` can be presumed to have exited, which requires at
+    /// least [`SILENCE`] without contact.
     ///
-    /// Process `id` must have been silent for at least [`SILENCE`]. The result is also false if
-    /// this member heard from it more than `LATENCY` after the second daemon started. Such an
-    /// overlap indicates a cloned host, not a restart.
+    /// Called when a second daemon uses the same name `host`. `uptime` is that daemon's uptime.
     pub(crate) fn has_ended(
         &mut self,
         host: &str,
@@ -112,6 +110,8 @@ impl Sightings {
         now: Instant,
     ) -> bool {
         match *self.entry(host, id, now) {
+            // Also require silence since the second daemon started, apart from requests in flight.
+            // An overlap indicates a cloned host, not a restart.
             Sighting::Heard(time) => now - time >= uptime.saturating_sub(LATENCY).max(SILENCE),
             Sighting::Missed(time) => now - time >= SILENCE,
         }

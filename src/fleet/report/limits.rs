@@ -22,9 +22,8 @@ impl Items {
         }
     }
 
-    /// Tries to shrink the report by `excess` bytes by removing optional details of hooks, such as
-    /// older failures and extra warnings. Fewer hooks or services then have to be left out
-    /// entirely.
+    /// Tries to shrink the report by `excess` bytes without dropping a whole item. Removes optional
+    /// details of hooks, such as older failures and extra warnings.
     fn drop_extras(&mut self, mut excess: usize) {
         let mut shrink = |hook: &mut Item, remove: fn(&mut Item)| {
             if excess > 0 {
@@ -78,13 +77,11 @@ impl Items {
 
 /// Returns an item's priority. When a report is too large, the items with the lowest priority are
 /// dropped first.
-///
-/// Announcers and state hooks get at least the priority of a warning, because the rollout
-/// coordinator needs them even when they are healthy.
 fn rank(item: &Item) -> Level {
     if item.hooks_from.is_some() {
         Level::Problem
     } else if item.announcer.is_some() || item.follower.is_some() || item.progress.is_some() {
+        // The rollout coordinator needs announcers and state hooks even when they are healthy.
         item.level.max(Level::Warning)
     } else {
         item.level

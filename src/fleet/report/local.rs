@@ -36,13 +36,10 @@ impl Statuses {
         let has_name = |list: &[Item], old: &Item| list.iter().any(|item| item.name == old.name);
         self.0.remove(&push.source);
         self.0.retain(|_, (expiry, old)| {
-            // `old` holds the statuses that another process pushed earlier. Drop those that `new`
-            // replaces:
-            //
-            // - Drop a hook's old status at once.
-            // - Drop a service's old status only once it has expired, because two announcers of one
-            //   key may run at the same time.
+            // Drop the statuses that another process pushed for the same hooks.
             old.hooks.retain(|old| !has_name(&new.hooks, old));
+            // Replace a service's status only once it has expired, because two announcers of one
+            // key can run at the same time.
             if *expiry <= now {
                 old.services
                     .retain(|old| new.services.iter().all(|service| service.key != old.key));

@@ -147,9 +147,8 @@ pub(crate) struct Item {
     /// (`--stop-delay`), in seconds.
     #[serde(default, rename = "stopDelay", skip_serializing_if = "Option::is_none")]
     pub(crate) stop_delay: Option<u64>,
-    /// Whether load balancers may still be catching up with the last write or removal of the
-    /// service's key. True during `stop_delay`, and while the announcer waits for a hook, such as a
-    /// load balancer's, to apply that write or removal.
+    /// Whether load balancers could still be unaware that the service's key was written or removed.
+    /// True during `stop_delay`, and while the announcer waits for their hooks.
     #[serde(
         default,
         rename = "isSettling",
@@ -396,12 +395,10 @@ impl Items {
         ]
     }
 
-    /// Completes the report of a restarted daemon, whose hooks and services may not all have
-    /// reported yet. Copies the missing items, except locks, from the `earlier` report, and marks
-    /// their state as unknown.
+    /// Fills in the hooks, services and backups that have not reported since the daemon restarted.
+    /// They are copied from `earlier`, with their state marked as unknown.
     ///
-    /// Removes the items that have reported from `earlier`, so that later calls cannot bring back
-    /// their old entries.
+    /// Leaves only those items in `earlier`, so that a later call cannot revive an outdated one.
     fn inherit(&mut self, earlier: &mut Self) {
         // Do not copy locks from the earlier report, because they may have been released since.
         earlier.locks.clear();

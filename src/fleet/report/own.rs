@@ -13,8 +13,8 @@ use super::{
 };
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The time for which a newly started daemon marks its report as `is_starting`, while local
-/// processes send their statuses. The statuses from `etcd-report.timer` can take 35 s to arrive.
+/// The time for which a newly started daemon marks its report as `is_starting`, because some
+/// statuses could still be missing. Those sent by `etcd-report.timer` can take 35 s to arrive.
 const STARTING_FOR: Duration = Duration::from_secs(60);
 
 /// The version of the on-disk format of [`Summary`].
@@ -106,9 +106,8 @@ impl Reporter {
         self.state().refusal = Some((Instant::now(), reason));
     }
 
-    /// Records that this member has refused to admit a host, for display in the member's report.
-    /// `id` identifies the host, because names need not be unique. If `host` is `None`, clears the
-    /// refusal.
+    /// Adds `host` to the refused hosts that this member's report lists, or removes the entry if
+    /// `host` is `None`. Entries are keyed by `id`, because host names need not be unique.
     pub(crate) fn set_refused(&self, id: u64, host: Option<RefusedHost>) {
         let refused = &mut self.state().refused;
         refused.remove(&id);

@@ -59,11 +59,8 @@ pub(super) struct Entry {
     /// The report with its digest. `None` marks a tombstone, left when the host was removed from
     /// the table.
     pub(super) report: Option<(u64, Arc<Report>)>,
-    /// Whether the sender authenticated as the host that the report describes.
-    ///
-    /// `None` if the report was relayed by a member older than 0.4.0. Such a member may drop
-    /// unknown fields, so the stored copy may be incomplete. The report is then fetched again, even
-    /// if its digest is unchanged.
+    /// Whether the sender authenticated as the host that the report describes. `None` if the report
+    /// was relayed by a member older than 0.4.0.
     is_proven: Option<bool>,
     bytes: usize,
 }
@@ -121,13 +118,8 @@ impl Table {
     ) -> Result<(), Full> {
         let name = report.name.clone();
 
-        // Assume that two daemons use the same host name if both of these conditions hold:
-        //
-        // - The stored report comes from a daemon that started later than the sender.
-        // - That daemon was heard from while the sender was already running.
-        //
-        // The first condition alone would also match a single daemon that restarted after its clock
-        // was set back.
+        // Detect two daemons with the same host name. The sign is a stored report from a daemon
+        // that started later than the sender.
         let overlap = uptime.map_or(SILENCE, |uptime| uptime.min(SILENCE));
         let is_contested = self.entries.get(&name).is_some_and(|entry| {
             let is_later = |(_, other): &(u64, Arc<Report>)| {
@@ -136,6 +128,8 @@ impl Table {
                     || other.started == report.started
                         && instances.is_some_and(|(stored, reported)| stored != reported)
             };
+            // Require that the other daemon was heard from while the sender was running. Otherwise
+            // this could be one daemon that restarted after its clock was set back.
             now - entry.heard < overlap && entry.report.as_ref().is_some_and(is_later)
         });
         let contested = if is_contested { Some(now) } else { None };
@@ -247,17 +241,16 @@ impl Table {
         })
     }
 
-    /// Merges a host's entry, received from another member, into this table. Returns the host's
-    /// name if its full report must be fetched.
+    /// Merges a host's entry, received from another member, into this table. `asked` is the time at
+    /// which this member requested the entry.
     ///
-    /// `asked` is the time at which this member requested the entry. The report's timestamp is
-    /// computed as `asked - shared.age`, so that network delay never makes the report look newer
-    /// than it is.
+    /// Returns the host's name if its full report must be fetched.
     pub(crate) fn merge(&mut self, shared: SharedEntry, asked: Instant) -> Option<String> {
         if !is_valid_name(&shared.name) {
             return None;
         }
 
+        // Count ages back from the request, so that network delay never makes a report look newer.
         let to_time = |age| {
             let age = Some(Duration::from_millis(age)).filter(|age| *age < RETENTION);
             asked.checked_sub(age?)
@@ -266,10 +259,9 @@ impl Table {
         let contested = shared.contested.and_then(to_time);
 
         if let Some(local) = self.entries.get_mut(&shared.name) {
-            // Detect a cloned host: two daemons that report under the same name. The sign is that
-            // this member's entry (`local`) and the other member's (`shared`) have different daemon
-            // start times. To rule out a restart, also require that the `local` daemon reported
-            // both before and after the `shared` daemon.
+            // Detect a cloned host: two daemons with the same name but different start times. To
+            // rule out a restart, require that their reports alternate: first the daemon in
+            // `local`, then the one in `shared`, then the one in `local` again.
             let is_copy = shared
                 .started
                 .is_some_and(|other| Some(other) != local.started())
@@ -281,6 +273,8 @@ impl Table {
             }
 
             let is_same = local.digest() == shared.digest;
+            // `is_proven` is `None` if a member older than 0.4.0 relayed our copy, and that member
+            // might have dropped unknown fields. Replace such a copy even if the digests match.
             let completes_local =
                 is_same && local.is_proven.is_none() && shared.is_proven.is_some();
             if completes_local {

@@ -554,8 +554,8 @@ pub(crate) fn list_hosts(
             super::Role::Worker => Some(Role::Worker),
         };
 
-        // Skip the report if it disagrees with the member list about whether the host is a member.
-        // The host has then joined or left the cluster since it sent the report.
+        // Use the report only if it agrees with the member list on whether the host is a member. A
+        // mismatch means that the host has joined or left since it reported.
         let is_member = recorded.get(name).is_some_and(|host| host.role.is_member());
         if is_member == role.is_none() {
             let host = recorded.entry(name.clone());

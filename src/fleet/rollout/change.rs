@@ -84,9 +84,10 @@ pub(crate) enum Change {
         /// The host's announced keys. `None` below cluster version 5, or if the caller is not authenticated as the host.
         services: Option<Vec<String>>,
     },
-    /// Removes a host from all rollouts, and ends its drains. If the host has halted a rollout, the
-    /// halt normally stays in effect. One exception is a hook that had never succeeded on that
-    /// host, because the fault may then lie with the host instead of the keys.
+    /// Removes a host from all rollouts, and ends its drains.
+    ///
+    /// A rollout that the host has halted normally stays halted. The halt can end if, for example,
+    /// the hook never succeeded on that host, which suggests a faulty host rather than bad keys.
     Forget(String),
     Reboot(RebootRequest),
     /// Revokes a host's turns and its queued reboot, so that no other host waits for it.

@@ -17,13 +17,8 @@ pub(super) struct ServicePattern<'a> {
 }
 
 impl<'a> ServicePattern<'a> {
-    /// Derives the pattern that matches all instances of a service, from the `key` of the instance
-    /// on `host`. The wildcard is the part of the key that names the instance. The first rule that
-    /// applies selects that part:
-    ///
-    /// 1. Everything after `services/<name>/`.
-    /// 2. A segment that matches the host's name, or that follows Traefik's `loadbalancer/servers`.
-    /// 3. The last segment.
+    /// Derives the pattern for all instances of a service from `key`, which `host` announces. For
+    /// example, `services/web/host1` gives `services/web/*`.
     pub(super) fn of(key: &'a str, host: &str) -> Option<Self> {
         let segments = Vec::from_iter(key.split('/'));
         let is_host = |segment: &str| {
@@ -33,13 +28,16 @@ impl<'a> ServicePattern<'a> {
             has_same_short_name || segment == host.replace('.', "-")
         };
         let is_instance = |at: &usize| {
+            // Traefik's keys name the instance right after `loadbalancer/servers`.
             is_host(segments[*at]) || segments[..*at].ends_with(&["loadbalancer", "servers"])
         };
 
         let is_standard = key.starts_with("services/");
         let at = if is_standard {
+            // The wildcard covers everything after `services/<name>/`.
             2
         } else {
+            // The wildcard is the segment that names the instance, or else the last segment.
             let mut inner = 1..segments.len();
             inner.clone().rfind(is_instance).or(inner.next_back())?
         };

@@ -81,9 +81,8 @@ pub(crate) struct ListedRollout {
     /// The union of the keys that the participating hooks watch.
     #[serde(default)]
     pub(crate) keys: Vec<String>,
-    /// The ID of the latest request for hosts to reread their hook files and keys. Commands such as
-    /// `etcdctl rollout wait` make these requests. The ID is the rollout records' revision at the
-    /// time of the request.
+    /// A number that grows each time the hosts are asked to reread their hook files and keys, for
+    /// example by `etcdctl rollout wait`. Each host acknowledges it in `ListedHost::confirmed`.
     #[serde(default)]
     pub(crate) probe: u64,
     /// The Unix time, in seconds, at which an operator paused the rollout.
@@ -110,11 +109,8 @@ pub(crate) struct ListedHalt {
     pub(crate) is_output_withheld: bool,
     #[serde(default)]
     pub(crate) is_proven: bool,
-    /// Whether the failure is blamed on a new or edited hook file. Set if the same keys work with a
-    /// different hook file.
-    ///
-    /// If true, the halt blocks a host only if its hook file is the one that failed, or is
-    /// suspected of containing the same mistake.
+    /// Whether the failure is blamed on a new or edited hook file, rather than on the keys. The
+    /// halt then blocks only the hosts whose hook file might contain the same mistake.
     #[serde(default)]
     pub(crate) is_of_file: bool,
     /// The `etcdctl` command that ends the halt, for display in the web console.
@@ -193,8 +189,8 @@ pub(crate) struct OwnRecords {
     /// The rollouts in which the host holds a turn and is currently running its command.
     #[serde(default)]
     pub(crate) running: Vec<Group>,
-    /// The keys of this host's services that have failed over to another host. This host need not
-    /// announce them again. The keys are normalized by `to_service_keys`.
+    /// The keys of this host's services that have failed over to another host, so that this host
+    /// need not announce them again. They have no `v3:` prefix or leading slash.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) taken_over: Vec<String>,
     /// The service keys that load balancers and other watching hooks must drop before the host

@@ -35,9 +35,10 @@ pub(crate) struct HookFacts {
     /// Whether the hook ran its command with the rendered files, and then stayed healthy for its `healthy-for` period.
     pub(crate) has_held: bool,
     pub(crate) failed_step: String,
-    /// The last output lines of the failed step, as sent by hosts that run release 0.3.0. Newer
-    /// hosts use `step_output` instead, because a 0.3.0 member would write this field to the Raft
-    /// log, with any secrets in it.
+    /// The last output lines of the failed step. Only hosts on release 0.3.0 set this field.
+    ///
+    /// A 0.3.0 member writes it to the Raft log, including any secrets. Newer hosts avoid that by
+    /// using `step_output`.
     pub(crate) output: String,
     /// The failed step's output, as sent by hosts newer than 0.3.0. It may contain secrets, so the
     /// receiving member keeps it only in memory, and clears this field before the request reaches
@@ -85,8 +86,8 @@ impl fmt::Debug for StepOutput {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum StepTrust {
-    /// The caller may read the rollout's keys, but could be impersonating the host. Its request is
-    /// therefore not allowed to delay hosts in other rollouts.
+    /// The caller may read the rollout's keys, but has not proven which host it is. To limit the
+    /// harm that an impostor can do, the request cannot delay hosts in other rollouts.
     #[default]
     Unproven,
     /// Access control is off, so the caller's identity was not checked.
@@ -123,9 +124,8 @@ pub(crate) enum QueuePlace {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct QueueStatus {
     pub(crate) revision: u64,
-    /// The ID of the latest request for hosts to reread their hook files and keys, as sent by
-    /// `etcdctl rollout wait`, for example. The ID is the revision of the rollout records at which
-    /// the request was made.
+    /// A number that increases to make the hook reread its hook file and keys, for example for
+    /// `etcdctl rollout wait`. It is the value that `revision` had at the latest such request.
     pub(crate) probe: u64,
     /// Whether an operator has drained the host.
     pub(crate) is_drained: bool,
@@ -136,17 +136,18 @@ pub(crate) struct QueueStatus {
     /// stayed healthy with identical files and hook settings. An explicit `healthy-for` still
     /// applies.
     pub(crate) skips_hold: bool,
-    /// The last good version of the keys, for a new host to use during a halt. It is withheld from
-    /// long-poll responses, because any caller may poll the queue, even without permission to read
-    /// the keys.
+    /// The last good version of the keys, for a new host to use while the rollout is halted.
+    ///
+    /// `None` in long-poll responses, because polling needs no permission to read the keys.
     pub(crate) last_good: Option<View>,
     /// Information from the cluster that the hook needs during its turn, such as which services it
     /// may withdraw. Meaningful only during a turn. `None` below cluster version 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) terms: Option<TurnTerms>,
     /// The digest of the last key values that all hosts applied successfully. A rollback restores
-    /// the files rendered from those values. Long-poll responses omit the digest, because any
-    /// caller may poll, even without permission to read the keys.
+    /// the files for those values.
+    ///
+    /// `None` in long-poll responses, because polling needs no permission to read the keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) proven: Option<String>,
     /// Whether a service went down after the host applied its change. `None` below cluster version
@@ -159,13 +160,14 @@ pub(crate) struct QueueStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct TurnTerms {
-    /// The keys of the services for which another instance can take over the traffic. The hook may
-    /// withdraw these services before running its command. The keys have no `v3:` prefix or leading
-    /// slash (see `to_service_keys`).
+    /// The services that the hook is allowed to withdraw, because another instance can take over
+    /// their traffic. Each entry is a key without a `v3:` prefix or leading slash.
     pub(crate) replaceable: Vec<String>,
-    /// Whether some service on the host was down before the turn, and it is unknown whether the
-    /// hook manages that service. If so, the hook runs `verify` before the change, so that an
-    /// existing outage is not blamed on the change.
+    /// Whether the hook should also run `verify` before the change, so that an existing outage is
+    /// not blamed on the change.
+    ///
+    /// Set if a service on the host is already down, and it is unknown whether this hook manages
+    /// it.
     pub(crate) is_degraded: bool,
     /// Whether root has overridden the safety checks, so that the change proceeds even if a load balancer's hook is failing.
     pub(crate) is_overridden: bool,
@@ -212,11 +214,12 @@ impl ListedBlocker {
     }
 }
 
-/// A long-poll request that waits until a host's status in the queue differs from `known`. `group`
-/// names the rollout in which the host wants a turn, and is `None` for a reboot.
+/// A long-poll request that waits for a change of the host's status in the queue for turns.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct TurnWatch {
+    /// The rollout in which the host wants a turn, or `None` for a reboot.
     pub(crate) group: Option<Group>,
+    /// The status that the host last saw.
     pub(crate) known: QueueStatus,
 }
 
@@ -260,9 +263,11 @@ pub(crate) struct RebootRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RolloutQuery {
-    /// Key prefixes that make more rollouts visible to the caller. By default, a rollout is listed
-    /// only if the caller may read one of its keys. It is also listed if its keys overlap one of
-    /// these prefixes, and the caller may read that prefix.
+    /// Key prefixes whose rollouts should be listed too, provided that the caller can read the
+    /// prefix. By default, a rollout is listed only if the caller can read one of its keys.
+    ///
+    /// For example, a caller who can read only `/app/web` passes that prefix to see the rollout of
+    /// `/app`.
     pub(crate) prefixes: Vec<(Api, String)>,
     /// The rollouts whose hosts should reread their hook files and keys, and confirm that they are up to date.
     pub(crate) probe: Vec<Group>,

@@ -61,9 +61,9 @@ impl Semaphore {
         self.holders.as_deref().unwrap_or_default()
     }
 
-    /// Returns the number of free slots. `free` normally equals `max - count()`. If a manual edit
-    /// of the stored semaphore has made them differ, the lower value is used.
+    /// Returns the number of free slots.
     pub(crate) fn available(&self) -> i64 {
+        // The two counts differ only after a manual edit of the stored semaphore. Trust the lower.
         self.free.min(self.max.saturating_sub(self.count())).max(0)
     }
 

@@ -183,9 +183,8 @@ pub(crate) enum Cause {
 pub(crate) struct DrainCommand {
     pub(crate) cause: Cause,
     pub(crate) reason: Option<String>,
-    /// The parameters for a reboot that waits in the cluster's queue. Needs cluster version 5 or
-    /// later. The request joins the queue if `reason` is set, and leaves the queue if `reason` is
-    /// `None`.
+    /// The parameters for the cluster's reboot queue (cluster version 5 or later). A request with a
+    /// `reason` adds the host to the queue, and a request without one removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) queue: Option<RebootQueueing>,
     /// The latest revision of the rollout and drain records that the sender has seen. Defaults to

@@ -20,8 +20,7 @@ impl Group {
     }
 }
 
-/// A version of a hook's keys as one host saw it. `state` identifies the keys' values, and
-/// `content` identifies the rendered files and hook settings.
+/// A version of a hook's keys as one host saw it, identified by digests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct View {
     /// The store index at which the keys were read. Hosts may read identical values at different indices.
@@ -29,9 +28,8 @@ pub(crate) struct View {
     /// Two digests joined by `+`. The first covers the keys and their values, and the second also
     /// covers directories.
     pub(crate) state: String,
-    /// The digest of the rendered files and of the hook settings that affect success, such as the
-    /// command, `verify`, the timeouts, and the files' paths and permissions. Computed by
-    /// `digest_try`. It may differ between hosts.
+    /// The digest of the rendered files and of the hook settings that can make a run fail, such as
+    /// the command and its timeout. It can differ between hosts that have read the same keys.
     pub(crate) content: String,
     /// The part of the keys that the host lacks permission to read. The member that receives the
     /// host's request checks this field and then clears it, so it is never replicated.
@@ -77,11 +75,10 @@ impl View {
         format!("{values:.32}+{listing:.31}")
     }
 
-    /// Returns whether both versions have the same keys and values.
-    ///
-    /// Ignores empty directories, because a host can miss their creation: writing a hidden v2 key
-    /// creates its parent directories without a watch event.
+    /// Returns whether both versions have the same keys and values, ignoring empty directories.
     pub(crate) fn has_values_of(&self, other: &Self) -> bool {
+        // Skip the digest after `+`, which covers directories. A host can miss a new directory:
+        // writing a hidden v2 key such as `/a/_b` creates `/a` without a watch event.
         self.state.split('+').next() == other.state.split('+').next()
     }
 

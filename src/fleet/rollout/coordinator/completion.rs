@@ -78,8 +78,8 @@ fn has_returned(
         || timers.elapsed(Timer::Returning(host.to_owned())) >= RETURN_LIMIT
 }
 
-/// Checks whether `rollout` has just finished, or has key values that should now be recorded as
-/// known to work. If so, returns a copy of `rollout` with that update.
+/// Returns an updated copy of `rollout` if it has just finished, or if it has new known-good key
+/// values to record.
 fn finish_rollout(
     state: &FleetState,
     timers: &mut Timers,
@@ -140,11 +140,8 @@ pub(super) fn is_expected(state: &FleetState, host: &str, participant: &Particip
     !is_left_out && !is_dead && !is_faulty
 }
 
-/// Returns the version of the keys that every host has applied, ignoring hosts that the rollout
-/// does not wait for. The caller records that version as known to be good.
-///
-/// Returns `None` if the hosts have applied different versions. Also returns `None` if every host
-/// has a service down, because no host then shows that the version works.
+/// Returns the version of the keys that all hosts have applied successfully, if there is one.
+/// Ignores hosts that the rollout does not wait for.
 fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'a View> {
     let expected = || {
         rollout
@@ -153,6 +150,7 @@ fn find_common_values<'a>(state: &FleetState, rollout: &'a Rollout) -> Option<&'
             .filter(|(host, participant)| is_expected(state, host, participant))
             .map(|(_, participant)| participant)
     };
+    // Require at least one host with no service down, as evidence that the version works.
     let working =
         expected().find(|participant| !matches!(participant.watch, Some(Watch::Down { .. })))?;
     let view = working.passed.as_ref()?;

@@ -13,8 +13,8 @@ pub(super) struct Drain<'a> {
     pub(super) cause: Cause,
     pub(super) reason: Option<&'a str>,
     pub(super) seen: u64,
-    /// Whether the request comes from an operator or an authenticated host, or access control is
-    /// off. Only such a drain makes the turns and reboots of other hosts wait.
+    /// Whether this drain may hold up the turns and reboots of other hosts. With access control on,
+    /// that requires a request from an operator or an authenticated host.
     pub(super) is_trusted: bool,
     /// Whether the operator has forced the drain. A forced drain proceeds even if it causes an
     /// outage.
@@ -38,11 +38,11 @@ pub(super) fn set_drain(
         _ if !begins => Answer::accepted(),
         Cause::Operator => Queue::new(state, &|directory| evidence.list_keys(directory))
             .check_drain(host, drain.is_forced),
-        // Hosts of release 0.2.0 do not support the reboot queue, and ask to reboot with a drain
-        // request instead. Check with `admit_reboot` that the reboot is safe. That call also queues
-        // the reboot, so remove the queue entry afterwards.
+        // Hosts of release 0.2.0 ask to reboot with a drain request, because they do not support
+        // the reboot queue.
         Cause::Reboot => {
             let answer = admit_reboot(state, evidence, drain, true);
+            // Remove the queue entry that `admit_reboot` adds as a side effect.
             state.update_host(host, |record| record.reboot = None);
             answer
         }
@@ -132,9 +132,8 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     let was_drained = state.has_drain(host, cause);
     let is_drained = drain.reason.is_some();
 
-    // Advance `state.drained` even if this request changes nothing, so that an older, delayed drain
-    // request cannot undo this one. A request is refused if the revision that its sender last saw
-    // (`seen`) is below `state.drained`.
+    // Make `is_current` reject older drain requests, so that a delayed one cannot undo this one.
+    // This is needed even if this request changes nothing.
     state.drained = revision;
     state.update_host(host, |record| {
         record.drains.remove(&cause);
@@ -160,22 +159,19 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
     }
 
     state.update_host(host, |record| {
-        // Record a new `Absence`, which makes the other hosts wait until this host is back in
-        // service.
-        //
-        // An operator can end that wait with `rollout release`, which sets `is_released`. A new
-        // `Absence` would reset the flag, so keep a released `Absence` if no new downtime begins:
-        //
-        // - A reboot is finishing.
-        // - A reboot is beginning on a host that an operator has already drained.
+        // Check whether an operator has told the fleet not to wait for this host
+        // (`rollout release`).
         let is_released = record
             .absence
             .as_ref()
             .is_some_and(|absence| absence.is_released);
+        // Keep that release if no new downtime begins: either a reboot is finishing, or the
+        // rebooting host was already drained by an operator.
         let is_in_maintenance = record.drains.contains_key(&Cause::Operator);
         let stays_released =
             is_released && cause == Cause::Reboot && (!is_drained || is_in_maintenance);
 
+        // Make the other hosts wait until this host is back in service.
         if drain.is_trusted && !stays_released {
             record.absence = Some(Absence {
                 revision,

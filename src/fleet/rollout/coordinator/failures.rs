@@ -11,9 +11,9 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 
-/// The time window for recognizing an outage that a change did not cause. When a service fails
-/// after a change, failures on hosts without the change are evidence of such an outage. They count
-/// only if they began at most this many seconds earlier.
+/// How much earlier a service can have failed on another host, and still count as part of the same
+/// outage. An outage that also hits hosts without a change suggests that the change is not at
+/// fault.
 const SIMULTANEOUS_SECONDS: u64 = 30;
 
 /// The name of the hook step that waits for the host's services to be announced again.
@@ -31,9 +31,8 @@ pub(super) struct FailureReport<'a> {
 /// The numbers of failing and healthy instances of a service, on hosts that the change has not reached.
 #[derive(Default)]
 pub(super) struct PeerCount {
-    /// The number of failing instances on hosts without the change. They suggest that the change
-    /// did not cause the failure under investigation. Excludes instances that began to fail more
-    /// than `SIMULTANEOUS_SECONDS` earlier.
+    /// The number of instances that are failing although they do not have the change. Old failures
+    /// are not counted (see `SIMULTANEOUS_SECONDS`).
     pub(super) failing: usize,
     pub(super) passing: usize,
 }
@@ -89,9 +88,8 @@ pub(super) fn record_failure(
     }
     report.reason.clone_into(&mut failure.reason);
 
-    // Detect whether a new hook has broken this host's running service before succeeding on any
-    // other host. This host then gets priority below, so that it is repaired before other hosts
-    // change.
+    // If a new hook has broken this host's service and has succeeded nowhere else, repair this host
+    // before changing any other.
     let is_first_victim = old.hook.is_new
         && phase == Phase::Failed
         && (old.has_turn() || old.priority == Priority::Canary)
@@ -133,9 +131,8 @@ pub(super) fn record_lost_service(
         return;
     };
 
-    // If the keys have returned to values that worked before, let `blame_in_recovery` decide,
-    // because the host may be at fault. If the keys have not changed at all (`has_same_values`),
-    // the host must have applied a local edit of the hook, so blame that edit.
+    // Detect whether the keys are unchanged. If so, the host must have applied a local edit of its
+    // hook, and that edit is to blame.
     let has_same_values = rollout
         .known_good
         .first()
@@ -144,6 +141,7 @@ pub(super) fn record_lost_service(
             .others(host)
             .all(|(_, other)| other.has_passed_with(&view));
     let blame = if Rule::Recovery.applies() && rollout.is_known_good(&view) && !has_same_values {
+        // The keys have returned to values that worked before, so the host might be at fault.
         blame_in_recovery(rollout, host, &view)
     } else {
         Blame::Change(HaltKind::LostService)
@@ -156,12 +154,9 @@ pub(super) fn record_lost_service(
     act_on_blame(rollout, blame, halt);
 }
 
-/// Counts the failing and healthy instances of `key`'s service on hosts other than `host`, to
-/// detect an outage that is unrelated to the change. For that reason, skips the instances that a
-/// change or a drain may have affected.
-///
-/// `since` is the Unix time at which the instance on `host` failed. Failures that began more than
-/// `SIMULTANEOUS_SECONDS` earlier are not counted.
+/// Counts the failing and healthy instances of `key`'s service on other hosts, to detect an outage
+/// that is unrelated to the change. `since` is the Unix time at which the instance on `host`
+/// failed.
 pub(super) fn count_failing_peers(
     state: &FleetState,
     group: &Group,
@@ -177,6 +172,8 @@ pub(super) fn count_failing_peers(
         .iter()
         .filter(|peer| peer.host != host)
     {
+        // Skip instances that a drain or a change might have affected, because they are no evidence
+        // of an unrelated outage.
         let is_absent = state
             .hosts
             .get(peer.host)
@@ -205,14 +202,15 @@ pub(super) fn count_failing_peers(
 }
 
 /// Returns whether the service instance `peer` failed after its host applied the change being
-/// rolled out. Decides by timestamps, because the rollout stops monitoring an instance if its host
-/// reboots.
+/// rolled out.
 fn fails_with_change(state: &FleetState, group: &Group, peer: &Member<'_>) -> bool {
     state
         .participant(peer.host, group)
         .is_some_and(|participant| {
             let has_change = participant.began_index > state.rollouts[group].succeeded_index()
                 && participant.applied_index >= Some(participant.began_index);
+            // Rely on timestamps, because the rollout stops monitoring an instance if its host
+            // reboots.
             has_change && participant.has_failed_since_change(peer.key, peer.instance)
         })
 }
@@ -232,9 +230,8 @@ fn may_have_harmed(participant: &Participant, peer: &Member<'_>) -> bool {
     let has_failed_turn =
         participant.state.failure().is_some() && participant.set_aside() != Some(SetAside::WasDown);
 
-    // `has_failed_turn` does not blame the hook for an instance that was down before the turn. But
-    // the instance may have recovered and then failed again, so suspect the hook if the current
-    // failure started after the change began.
+    // Suspect the hook if the instance's current failure began after the change did. This includes
+    // an instance that was down before the turn, recovered, and failed again.
     let has_failed_anew = (participant.has_turn() || participant.state.failure().is_some())
         && participant.has_failed_since_change(peer.key, peer.instance);
 
@@ -261,18 +258,16 @@ fn assign_blame(
     if participant.hook.is_new && runs_elsewhere {
         // The hook has never succeeded on this host, but the same values work on other hosts, so do
         // not blame the values.
-        //
-        // Normally, blame nobody, so that the host retries. But if the host had a working service
-        // and is rolling back, each retry would restart that service. Blame the host in that case,
-        // so that the rollout continues without it.
         let has_live_service = participant
             .state
             .turn()
             .is_some_and(|turn| !turn.working.is_empty());
         let rolls_back = matches!(phase, Phase::RollingBack | Phase::RolledBack);
         return if has_live_service && rolls_back {
+            // Continue without this host, because each retry would restart its working service.
             Blame::Host(SetAside::KnownGood)
         } else {
+            // Let the host retry.
             Blame::Nobody
         };
     }
@@ -285,9 +280,8 @@ fn assign_blame(
         let was_down = match turn.availability {
             Availability::Up => false,
             Availability::Degraded => report.facts.was_failing == Some(true),
-            // All announced instances that the hook may affect were down before the change. Assume
-            // that the hook's own service was down too, unless `verify` was passing then. A passing
-            // `verify` shows that the hook manages some other service, which was working.
+            // The announced instances that the hook may affect were all down before the change. But
+            // if `verify` was passing then, the hook manages a different service, which was up.
             Availability::Down => report.facts.was_failing != Some(false),
         };
         let is_excused = was_down || fails_only_from_other_hooks(state, participant, report);

@@ -33,10 +33,11 @@ impl Rollout {
         let wanted = request.wanted.as_ref()?;
         let hook = &participant.hook;
 
-        // Despite a halt, let a host retry values that have failed on it, if it has nothing to roll
-        // back to (`is_retry`). The host loses this exemption if its hook has succeeded before and
-        // an operator has told the rollout to continue without the host.
+        // An operator can release a failed host, so that the rollout continues without it. Ignore
+        // that here if the host's hook has never succeeded.
         let is_released = participant.priority == Priority::Released && !hook.is_new;
+        // Let a host retry the failed values despite a halt, unless it was released. A retrying
+        // host has nothing to roll back to.
         if request.is_retry && !is_released {
             return None;
         }
@@ -170,12 +171,9 @@ impl Rollout {
     /// Halts the rollout with `new`, unless another host's halt already blocks the same version of
     /// the keys.
     pub(super) fn begin_halt(&mut self, mut new: Halt) {
-        // If the same key values have already halted the rollout, replace that halt when `new` is
-        // stronger evidence against those values. That is so in two cases:
-        //
-        // - The old halt was blamed on a hook file.
-        // - The old halt came from a hook that had never succeeded, whereas the hook behind `new`
-        //   has succeeded before.
+        // Replace an existing halt for the same values if it is weaker evidence that those values
+        // are bad. A halt blamed on a hook file is weak evidence. Likewise, a failure of a new hook
+        // proves less than a failure of a hook that used to work.
         let is_weaker = |old: &Halt| old.is_of_file || old.hook.is_new && !new.hook.is_new;
         if self
             .active_halt()
@@ -219,13 +217,12 @@ impl Rollout {
         self.halt(new);
     }
 
-    /// Halts the rollout for hosts whose hook file may have a mistake. Called when a hook that has
-    /// never succeeded fails with key values that work on other hosts, so that its file is the
-    /// likely cause.
+    /// Halts the rollout only for hosts that have the failed hook file, or one of
+    /// `halt.suspect_files`. Does nothing if that list is empty, or if bad key values have already
+    /// halted the rollout.
     ///
-    /// The halt blocks only hosts with the same hook file, or with one of the new or edited files
-    /// in `halt.suspect_files`. Does nothing if that list is empty, or if the rollout is already
-    /// halted because of key values.
+    /// Call this when a new hook fails with values that work on other hosts, which makes its hook
+    /// file the likely cause.
     pub(super) fn halt_first_files(&mut self, halt: Halt) {
         let are_values_halted = self.active_halt().is_some_and(|active| !active.is_of_file);
         if halt.suspect_files.is_empty() || are_values_halted {
@@ -238,12 +235,11 @@ impl Rollout {
         });
     }
 
-    /// Re-evaluates the halt after `host` has successfully applied `view`, a version of the keys.
-    /// `before` is the host's previous record.
+    /// Re-evaluates the halt if `host` has now succeeded with the values that caused it. The halt
+    /// may end, block fewer hosts, or stay as it is.
     ///
-    /// Acts only if `view` has the same values that failed earlier, which suggests that the failure
-    /// had another cause. Depending on the likely cause, the halt ends or stays. For example, if an
-    /// edited hook file is suspected, the halt stays only for hosts with an edited file.
+    /// `view` is the version of the keys that succeeded, and `before` is the host's previous
+    /// record.
     pub(super) fn reconsider_halt(&mut self, host: &str, before: &Participant, view: &View) {
         let Some(mut halt) = self
             .active_halt()
@@ -271,9 +267,8 @@ impl Rollout {
             return;
         }
 
-        // If the host that failed has recovered by reverting an edit of its hook file, the edit may
-        // have caused the halt. Other hosts with an edited hook file may have the same mistake. Add
-        // their files to `suspect_files`, so that the halt keeps blocking those hosts.
+        // If the host has recovered by reverting an edit of its hook file, suspect the edited hook
+        // files of other hosts too. They may have the same mistake.
         let was_reverted =
             before.passed_file == before.hook.file || halt.cause == HaltKind::LostService;
         if was_reverted && !halt.is_of_file {
@@ -283,16 +278,15 @@ impl Rollout {
             .retain(|file| Some(file) != before.hook.file.as_ref());
 
         if halt.hook.file != before.hook.file && self.is_file_pending(&halt) {
+            // The values work with a different hook file, so blame the file that failed. Keep
+            // blocking only the hosts that have that file or a suspect one.
             self.halt(Halt {
                 is_of_file: true,
                 ..halt
             });
         } else if halt.view.state != view.state {
-            // The host failed with `halt.view` and succeeded with `view`. These versions of the
-            // keys have the same values but different v2 directories, so blame the directories.
-            //
-            // Keep the halt on record, to block hosts that still see the bad directories. If `view`
-            // is the newer version, also record it as the fix.
+            // The version that failed and the version that succeeded differ only in their v2
+            // directories. Keep the halt, to block hosts that still see the bad directories.
             let fixed_at = (view.index > halt.view.index).then_some(view.index);
             self.halt(Halt { fixed_at, ..halt });
         } else {
@@ -344,9 +338,8 @@ impl Rollout {
         }
     }
 
-    /// Returns a halt to replace the halt `refuted`, if the same key values have also taken a
-    /// service down on another host. `refuted` itself is about to end, because the host that caused
-    /// it has since succeeded.
+    /// Looks for another host whose service went down with the same values as in `refuted`, and
+    /// returns a halt for that failure. `refuted` is a halt whose own host has recovered.
     fn find_lost_service(&self, refuted: &Halt) -> Option<Halt> {
         // If the host that caused the halt has since succeeded with different rendered files or
         // hook settings, treat those as the fix. Do not halt again, because the other hosts whose
@@ -376,23 +369,21 @@ impl Rollout {
         })
     }
 
-    /// Returns whether `host` watches different keys than the host that caused the active `halt`.
+    /// Returns whether `halt` blocks `host` because `host` watches different keys than the failed
+    /// host.
     ///
-    /// A halt identifies the bad values by a digest of the failed host's keys, so it cannot tell
-    /// whether a different set of keys is safe. `host` must then wait until the failed host sees
-    /// corrected values.
+    /// A halt stores only a digest of the failed host's keys, so it cannot tell whether another set
+    /// of keys contains the bad value.
     fn has_other_keys(&self, halt: &Halt, host: &str, hook: &HookSettings) -> bool {
+        // Block `host` only while the failed host can still end the wait by seeing a fix.
         let can_be_ended = halt.fixed_at.is_none()
             && halt.host != host
             && self.participants.contains_key(&halt.host);
         can_be_ended && halt.hook.keys != hook.keys
     }
 
-    /// Checks whether `hook` sees fewer keys than the same hook on another host, because only that
-    /// other host sets `recursive`. If so, returns the other host's name.
-    ///
-    /// `view` is what `hook` sees. If any recursive hook sees the same keys and values, the
-    /// differing setting is harmless, and the result is `None`.
+    /// Returns another host whose hook sees more keys than `hook`, because it sets `recursive` and
+    /// `hook` does not. `view` is what `hook` sees.
     fn find_recursive_mismatch<'a>(
         &'a self,
         host: &'a str,
@@ -400,6 +391,7 @@ impl Rollout {
         view: &View,
     ) -> Option<&'a str> {
         let recursive = || self.others(host).filter(|(_, other)| other.hook.recursive);
+        // A missing `recursive` is harmless if a recursive hook sees the same keys and values.
         if hook.recursive || recursive().any(|(_, other)| other.view.state == view.state) {
             return None;
         }
@@ -416,11 +408,9 @@ impl Rollout {
         files.into_iter().collect()
     }
 
-    /// Lists the digests of other hosts' new hook files that have not succeeded anywhere yet.
-    /// Considers only hosts that are waiting for a turn and have not failed.
-    ///
-    /// Called when a new hook file has failed on the host `except`. The resulting halt also blocks
-    /// the listed files, because they may contain the same mistake.
+    /// Lists the digests of the new hook files that hosts other than `except` are waiting to try,
+    /// and that have not succeeded anywhere. They may have the same mistake as the file that failed
+    /// on `except`.
     fn list_untried_new_files(&self, except: &str) -> Vec<String> {
         let is_untried = |other: &Participant| {
             let needs_turn = other

@@ -38,9 +38,8 @@ pub(super) fn learn_from_request(state: &mut FleetState, evidence: &Evidence<'_>
         return;
     };
 
-    // Ignore the services in an unauthenticated request, because any local user could send one to
-    // register fake instances. Accept them only if the host has no status report from which to
-    // learn its services.
+    // Prefer the host's status report, if there is one, to an unauthenticated request. Any local
+    // user could send such a request to register fake instances.
     if !is_trusted && evidence.observed.hosts.contains_key(host) {
         return;
     }
@@ -95,9 +94,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     }
 }
 
-/// Records which hooks probably took the service instance `key` down, so that other hooks are not
-/// blamed. If the instance is failing, adds it to the `disrupted` set of each hook on `host` that
-/// is applying or rolling back a change.
+/// If the service instance `key` is failing, attributes that to the hooks on `host` that are
+/// applying or rolling back a change. This keeps the host's other hooks from being blamed.
 fn note_disruption(state: &mut FleetState, host: &str, key: &str) {
     let is_failing = state
         .instance(host, key)
@@ -187,9 +185,8 @@ fn remember(state: &mut FleetState, host: &str, key: &str, instance: ServiceInst
 fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
     let is_silent = match evidence.observed.hosts.get(host) {
         Some(report) => report.is_silent(),
-        // The host has no report. That can happen even to a host that used to report, because
-        // reports are lost when all members restart. Count the host as silent if the replicated
-        // records show that it has reported before.
+        // A missing report counts as silence if the host is known to have reported before. Its last
+        // report can be missing because reports are lost when all members restart.
         None => state
             .instances_of(host)
             .any(|(_, instance)| instance.is_reported),

@@ -44,8 +44,7 @@ impl FleetState {
     }
 
     /// Lists the service keys that load balancers and other watching hooks must drop before `host`
-    /// reboots. A service's only instance is excluded, because a load balancer may refuse to drop
-    /// its last backend.
+    /// reboots.
     fn list_keys_to_confirm(&self, host: &str) -> Vec<String> {
         let absence = self
             .hosts
@@ -59,6 +58,8 @@ impl FleetState {
             return Vec::new();
         }
 
+        // Leave out a service's only instance, because a load balancer can refuse to drop its last
+        // backend.
         self.instances_of(host)
             .filter(|(_, instance)| instance.had_peer && instance.health.may_be_working())
             .map(|(key, _)| key.clone())

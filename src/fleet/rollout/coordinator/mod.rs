@@ -169,9 +169,8 @@ impl Coordinator {
         !self.has_fresh_reports || has_active_rollout || has_changing_host
     }
 
-    /// Advances the coordinator's timers, or restarts them after an election or an outage. After a
-    /// restart, sets `has_fresh_reports` once the expected hosts have reported or `SILENCE` has
-    /// passed.
+    /// Advances the coordinator's timers, or resets the coordinator after an election or an outage.
+    /// Also updates `has_fresh_reports`.
     fn advance(&mut self, state: &FleetState, observed: &Observations<'_>) {
         let now = observed.now;
         let was_paused = self
@@ -186,6 +185,8 @@ impl Coordinator {
         self.last_decision = Some(now);
         self.timers.set_time(now);
 
+        // After a reset, the reports count as fresh once every expected host has reported, or the
+        // timeout `SILENCE` has passed.
         if !self.has_fresh_reports {
             let is_missing =
                 |host: &String| observed.hosts.get(host).is_none_or(ObservedHost::is_silent);

@@ -68,14 +68,13 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
         }
 
         for instance in record.instances.values_mut() {
-            // Mark missing instances as `Released`, so that other hosts stop waiting for them.
-            //
-            // Skip a service's only instance while `host` is applying a change or recovering from
-            // one. `host` may be waiting for the service to fail over to another host, and
-            // failovers are not detected for `Released` instances.
+            // Keep tracking a service's only instance while `host` applies a change or recovers
+            // from one. The host may be waiting for that service to fail over, and failovers are
+            // not detected for `Released` instances.
             let may_be_taken_over =
                 is_at_work && instance.redundancy == Redundancy::Alone && !instance.had_peer;
             let is_missing = instance.health.is_remembered() && !instance.health.is_announced();
+            // Release a missing instance, so that other hosts stop waiting for it.
             if is_missing && !may_be_taken_over && !has_other_turn {
                 instance.health = Health::Released;
             }
@@ -146,10 +145,8 @@ pub(super) fn override_wait(
     })
 }
 
-/// Returns the revision since which `participant` may be blocking other hosts, or `None` if it
-/// blocks none. Uses the revision of its turn if it has one, and otherwise that of its last update.
-///
-/// `release` skips the participant if this revision is newer than the one the operator last read.
+/// Returns the revision since which `participant` may have been blocking other hosts, or `None` if
+/// it blocks none.
 fn find_start_of_delay(participant: &Participant) -> Option<u64> {
     if let Some(turn) = participant.state.turn() {
         return Some(turn.revision);

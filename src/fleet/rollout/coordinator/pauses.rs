@@ -24,12 +24,8 @@ pub(super) fn set_pause(
     Ok(())
 }
 
-/// Updates `Pause::undo`, which lets hosts apply an undo despite a pause, for each paused rollout
-/// that watches the keys of `change`.
-///
-/// Sets the field if `change` undoes an ordinary change. Clears it for any other change: hosts
-/// always apply the latest keys, so `change` would slip through the pause together with the earlier
-/// undo.
+/// Decides whether hosts may apply `change` although their rollout is paused. Only an undo is
+/// allowed through. The decision is stored in `Pause::undo`.
 pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, change: &KeyChange) {
     let before = state.clone();
 
@@ -55,10 +51,9 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
             // change.
             .filter(|undone| undone.undoes.is_none())
             .map(|undone| {
-                // Hosts may apply an undo even while their rollout is paused. But a host that
-                // applies the undo also gets all earlier changes, which must stay paused. So allow
-                // the undo only on hosts that already have the changes made between `undone` and
-                // the undo.
+                // Suppose that the history is: change A, change B, undo of A. Applying the undo
+                // also applies B, which the pause must hold back. So allow the undo only on hosts
+                // that already have B.
                 let between: Vec<_> = history
                     .list_changes(undone.id)
                     .filter(|other| other.id < change.id && is_watched(other))
@@ -74,16 +69,15 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
                 }
             });
         if let Some(pause) = &mut state.rollouts[group].pause {
+            // Overwrite an earlier undo's permission, even with `None`. Hosts always apply the
+            // latest keys, so `change` would slip through the pause along with that undo.
             pause.undo = undo;
         }
     }
 }
 
-/// Withdraws a paused rollout's permission to apply an undo, if another change would be applied
-/// along with the undo.
-///
-/// `Pause::undo` lets hosts apply an undo despite the pause. This function clears that field if the
-/// watched keys also have a change that the change history has not recorded.
+/// Stops letting an undo through a pause if the watched keys have a write that is missing from the
+/// change history. Hosts always apply the latest keys, so that write would slip through too.
 pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
     for (group, rollout) in &state.rollouts.clone() {
         let Some(Pause {

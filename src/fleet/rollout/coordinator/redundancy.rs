@@ -81,10 +81,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
                 && member.instance.health.is_passing()
                 && has_peer(member, &members, Health::is_passing)
         };
-        // A service counts as redundant once two instances have each passed a health check while
-        // both were announced. Checks from before an instance appeared do not show this. So if an
-        // instance has just appeared (`has_newcomer`), `rate_overlap` restarts its wait for each
-        // instance's next check.
+        // Detect an instance that has just appeared. Health checks from before its arrival cannot
+        // show that the instances work at the same time.
         let has_newcomer = members.iter().any(|member| {
             let is_new = matches!(
                 member.instance.redundancy,
@@ -113,12 +111,9 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             {
                 instance.health = Health::TakenOver;
             }
-            // `had_peer` means that another host was already running the service when this instance
-            // was taken down. While the flag is set, another host's announcement during a turn or
-            // drain does not count as a failover.
-            //
-            // A stale flag would hide a real failover. So clear it once the service's other
-            // instances are gone from both the rollout records and the announced keys.
+            // Clear `had_peer` once no other host has an instance or a key for this service. The
+            // flag suppresses failover detection during a turn or drain, so a stale flag would hide
+            // a real failover.
             if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
@@ -140,15 +135,11 @@ pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: 
     state.update_host(host, |record| {
         for (key, instance) in &mut record.instances {
             if instance.health.is_announced() {
-                // During a failover, the old and the new primary can both be announced briefly, and
-                // must not be mistaken for redundant instances. So set `had_peer` to false if
-                // either of these signs suggests that this instance is the old primary:
-                //
-                // - It is not passing its health check.
-                // - It has been the service's only instance so far, and has a health check. That
-                //   check may not have noticed the demotion yet.
+                // This instance could be a primary that has just been demoted. Its check then
+                // either fails, or has not noticed the demotion yet.
                 let may_be_demoted = !instance.health.is_passing()
                     || instance.has_check && instance.redundancy == Redundancy::Alone;
+                // For a demoted primary, another host's key shows a successor, not a peer.
                 instance.had_peer =
                     !may_be_demoted && has_foreign_key(&before, evidence, host, key);
             }
@@ -177,13 +168,12 @@ fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key:
         .any(|other| service.has_instance(other) && is_live(other))
 }
 
-/// Returns whether another host has a service instance in `members` whose health satisfies
-/// `is_wanted`.
-///
-/// An instance that was reported without authentication (`is_unproven`) could be forged, so it does
-/// not count as a peer of an authenticated instance.
+/// Returns whether `members` includes an instance on another host than `member`, with a health that
+/// satisfies `is_wanted`.
 fn has_peer(member: &Member<'_>, members: &[Member<'_>], is_wanted: fn(Health) -> bool) -> bool {
     members.iter().any(|peer| {
+        // An unauthenticated (`is_unproven`) instance could be forged, so it cannot be the peer of
+        // an authenticated one.
         let may_count = !peer.instance.is_unproven || member.instance.is_unproven;
         is_wanted(peer.instance.health) && may_count && peer.host != member.host
     })
@@ -212,13 +202,11 @@ fn is_redundant(members: &[Member<'_>]) -> bool {
     is_declared || is_proven_on_two_hosts
 }
 
-/// Checks whether the service instance `member` really runs alongside another instance. Two
-/// announced keys do not prove this: after a failover, the old instance keeps its key until its
-/// next health check.
+/// Returns `Checked` once `member` has proved healthy while another instance was announced, and
+/// `Overlapping` until then.
 ///
-/// Returns `Checked` once both instances have been announced for a full health check period, and
-/// `Overlapping` until then. An instance without a health check must additionally have renewed its
-/// key during the overlap, to show that it is alive.
+/// Two announced keys alone prove nothing: after a failover, the old instance keeps its key until
+/// its next health check.
 fn rate_overlap(
     evidence: &Evidence<'_>,
     timers: &mut Timers,
@@ -238,18 +226,18 @@ fn rate_overlap(
         .and_then(|announcer| announcer.check_period)
         .unwrap_or(ASSUMED_CHECK_PERIOD);
 
-    // Measure how long this instance has been announced alongside another instance of its service.
-    // An overlap longer than `check_period` shows that the instance has passed a health check while
-    // the other was up. Count only up to the host's last report, because the host may have died
-    // since then.
+    // Measure how long both instances have been announced. Count only up to the host's last report,
+    // because the host may have died since.
     let reported_overlap = timers
         .elapsed(timer.clone())
         .saturating_sub(report.map_or(Duration::ZERO, |report| report.age));
+    // An instance that stays announced for a whole check period must have passed a check.
     let has_passed_check = reported_overlap >= check_period + REPORT_DELAY;
     let was_renewed = evidence
         .find_deadline(member.key)
         .is_some_and(|deadline| timers.was_renewed(timer, deadline));
 
+    // An instance without a health check must also renew its key, to show that it is alive.
     if has_passed_check && (member.instance.has_check || was_renewed) {
         Redundancy::Checked
     } else {
@@ -276,9 +264,6 @@ fn has_failed_over(evidence: &Evidence<'_>, member: &Member<'_>, members: &[Memb
 
 /// Returns whether a service instance is expected to come back after the turn or drain that took it
 /// down.
-///
-/// That requires that another host was running the service too (`had_peer`). A service with a
-/// single instance may fail over to another host, and its old instance may then stay down.
 fn must_return(state: &FleetState, member: &Member<'_>) -> bool {
     let is_absent = state
         .hosts
@@ -292,5 +277,6 @@ fn must_return(state: &FleetState, member: &Member<'_>) -> bool {
         participant.has_turn() || participant.is_broken() || is_observed
     });
 
+    // An instance that had no peer need not return, because its service can fail over instead.
     member.instance.had_peer && can_be_redundant(member) && (is_absent || is_in_rollout)
 }

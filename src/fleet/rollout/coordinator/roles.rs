@@ -1,11 +1,8 @@
 //! Distinguishes the promotion of a replica from the failure of a service.
 //!
-//! In this module, a *role* is a service that only one host provides at a time, such as a
-//! database's primary. When a host takes over a role, it may stop another service on purpose, such
-//! as its replica. That stop is not a failure.
-//!
-//! The stop does count as a failure if some host has been seen running both services at once,
-//! because the role then does not require the stop.
+//! A *role* is a service that only one host provides at a time, such as a database's primary. A
+//! host that becomes the primary stops its replica service on purpose, so that stop is not a
+//! failure.
 
 use std::time::Duration;
 
@@ -34,9 +31,10 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     observe_regained_services(state, evidence, timers);
 }
 
-/// Records which other services stay healthy on a host that has an exclusive role, such as database
-/// primary. These `companions` can evidently run alongside the role, so a later promotion to that
-/// role does not explain why one of them stops.
+/// Records each role's `companions`: the other services that stay healthy on the same host.
+///
+/// For example, a web server may run beside a database primary. If that web server later stops on a
+/// newly promoted host, the promotion is not accepted as the cause.
 fn note_companions(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -88,13 +86,10 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
                 state.update_hooks(host, Some(group), |participant| {
                     participant.former_roles.remove(key);
                     if let Some(Watch::Observing { keys }) = &mut participant.watch {
-                        // The service at `key` is back, for example because this host has gone from
-                        // primary to replica, so monitor it again.
-                        //
-                        // Also stop monitoring services that another host has taken over, such as
-                        // the primary. If this host later becomes the primary again, that is then
-                        // recognized as a new promotion.
+                        // Stop monitoring services that have moved to another host, such as the
+                        // primary. If the primary moves back, that counts as a new promotion.
                         keys.retain(|observed| health(observed).is_some_and(Health::is_remembered));
+                        // Monitor the recovered service again.
                         keys.push(key.clone());
                     }
                 });
@@ -136,13 +131,10 @@ impl Role<'_> {
         self.instances().next().is_some() && self.instances().all(is_former_holder)
     }
 
-    /// Returns whether taking over this service could explain why the host has stopped another
-    /// service, whose key is `lost`. For example, a host stops its replica service when it becomes
-    /// the primary.
-    ///
-    /// Returns false if any host has been seen running both services together, which shows that one
-    /// does not replace the other.
+    /// Returns whether taking over this role could explain why the host stopped the service `lost`.
+    /// For example, a host stops its replica service when it becomes the primary.
     pub(super) fn may_replace(&self, lost: &str) -> bool {
+        // If any host has run both services together, one does not replace the other.
         !self
             .instances()
             .flat_map(|instance| &instance.companions)

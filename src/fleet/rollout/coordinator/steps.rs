@@ -81,11 +81,7 @@ pub(super) fn take_step(
 
 /// Removes a host from a rollout, and removes the rollout if no host is left.
 ///
-/// A halt that the host caused normally stays in effect, to protect the other hosts. It ends in two
-/// cases:
-///
-/// - The hook had never succeeded on the removed host, so the fault may lie with that host.
-/// - The halt blocks a bad hook file, and no remaining host is waiting to apply that file.
+/// A halt that the host caused normally stays in effect, to protect the other hosts.
 pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
     let Some(rollout) = state.rollouts.get_mut(group) else {
         return;
@@ -94,15 +90,15 @@ pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
         return;
     }
 
-    // End a halt that the removed host caused, but only if the hook had never succeeded there. The
-    // fault may then lie with the host instead of the keys, and the host can no longer end the halt
-    // with a successful retry.
+    // End a halt that the removed host caused, if the hook never succeeded there. The fault could
+    // be the host's own, and the host can no longer end the halt with a successful retry.
     if rollout
         .active_halt()
         .is_some_and(|halt| halt.host == host && halt.hook.is_new)
     {
         rollout.end_halt();
     }
+    // Also end a halt for a bad hook file, if no remaining host is waiting to apply that file.
     rollout.end_halt_of_replaced_file();
 
     if rollout.participants.is_empty() {
@@ -185,11 +181,9 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         });
 
     participant.hook = hook;
-    // Commands such as `etcdctl rollout wait` send numbered requests that make hooks reread their
-    // hook file and keys. Record the number of the last request that this hook has completed.
-    //
-    // `rollout.probe` is the latest number issued. A higher number must date from before a restore
-    // from backup, so treat it as 0.
+    // Record the last probe that the hook has answered. A probe is a numbered request to reread the
+    // hook file and keys. A number above the latest probe predates a restore from backup, so
+    // discard it.
     participant.confirmed = if facts.confirmed <= rollout.probe {
         facts.confirmed
     } else {
@@ -353,9 +347,6 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
 
 /// Returns the availability of the host's services before its turn. If the turn fails, the result
 /// helps to decide whether the change is to blame.
-///
-/// A hook that affects no announced service has no instances to go by. It counts as `Down` only if
-/// it is still broken by an earlier failure for which no change was blamed.
 fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -> Availability {
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
     let has_instance = state
@@ -363,14 +354,15 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
         .next()
         .is_some();
 
+    // Without an announced service, the only sign of an outage is that the hook is still broken by
+    // an earlier failure, for which no change was blamed.
     if has_own_fault && !has_instance {
         return Availability::Down;
     }
 
-    // Return `Degraded` if a service is up now but failed recently, because it may be
-    // crash-looping. The hook then runs `verify` before the change, to detect an existing fault.
-    // The coordinator cannot detect the fault itself, because it does not monitor the service
-    // during the turn.
+    // A service that is up but failed recently could be crash-looping, and the coordinator does not
+    // monitor it during the turn. Return `Degraded`, which makes the hook check for an existing
+    // fault by running `verify` before the change.
     let availability = state.availability(host, &participant.hook);
     if availability == Availability::Up && participant.is_losing_service() {
         return Availability::Degraded;
@@ -400,8 +392,8 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();
 
-        // `pass` has just stored the current hook file's digest in `passed_file`. Undo that if the
-        // file was edited during the turn, because the turn did not test the edit.
+        // If the hook file was edited during the turn, the edit is still untested. Restore the old
+        // `passed_file`, which `participant.pass` has just overwritten.
         if before.has_edited_file() && before.state.turn().is_some_and(|turn| !turn.is_edit) {
             participant.passed_file.clone_from(&before.passed_file);
         }
@@ -418,10 +410,9 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         && !before.has_passed_with(view)
         && had_halted_values
     {
-        // Earlier values took this host's service down, and halted the rollout. The new values
-        // render the same files, so they have fixed nothing. Treat the service as newly failed
-        // (`Watch::Lost`), so that the rollout halts for the new values too unless the service
-        // recovers.
+        // The new values render the same files as the values that took this host's service down, so
+        // they fix nothing. Treat the service as newly failed. Unless it recovers, the rollout then
+        // halts for the new values too.
         participant.watch = Some(Watch::Lost {
             keys: vec![key.clone()],
             lost: key.clone(),

@@ -21,11 +21,10 @@ pub(super) enum Timer {
     /// An instance is announced at the same time as another instance of its service. The duration
     /// helps to decide whether the service is redundant (see `rate_overlap`).
     Overlapping(String, String),
-    /// A host runs both a single-host service, such as a database primary, and a second service.
-    /// The fields are the host and the keys of the two services, in that order.
+    /// A single-host service, such as a database primary, and a second service are both healthy on
+    /// one host. If this lasts, it proves that the two can run side by side.
     ///
-    /// If both stay healthy for long enough, the second service is added to the primary's
-    /// `companions`: the services that must keep running when the host is promoted to primary.
+    /// The fields are the host, the single-host service's key, and the second service's key.
     Companion(String, String, String),
     /// A service stopped after its host applied a change. The cause may be a promotion of the host,
     /// such as from replica to primary.
@@ -53,16 +52,15 @@ pub(super) enum Timer {
     /// All hooks are done with the key change that has this ID, including any monitoring or
     /// rollback.
     Finished(u64),
-    /// The key change with this ID is making no progress. Each unfinished hook either is on a host
-    /// that sends no reports, or has applied the change but has services that are not known to be
-    /// healthy.
+    /// The key change with this ID is making no progress. It is waiting only for hosts that have
+    /// stopped reporting, or for services that are not known to be healthy.
     Stalled(u64),
 }
 
 /// The coordinator's running timers, each of which measures how long a condition has held.
 ///
-/// The coordinator reads a timer only while its condition holds. So the first read starts the
-/// timer, and `stop_unused` discards the timers that are no longer read.
+/// Reading a timer starts it. Keep reading it for as long as its condition holds, because
+/// `stop_unused` discards unread timers.
 #[derive(Debug, Default)]
 pub(super) struct Timers {
     now: Duration,

@@ -12,9 +12,10 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group};
 
-/// The time for which a service may be down on a host that has applied a change, before the rollout
-/// halts. The service counts as recovered only after staying up for this same time, so a crash loop
-/// counts as one outage.
+/// How long a service must be down after a change before the rollout halts.
+///
+/// It is also how long the service must stay up to count as recovered, so a crash loop counts as
+/// one outage.
 const LOSS_LIMIT: Duration = Duration::from_secs(30);
 
 /// The maximum time that a host gets to switch roles, such as from replica to primary. Meanwhile,
@@ -24,8 +25,8 @@ const PROMOTION_LIMIT: Duration = Duration::from_secs(5 * 60);
 /// The maximum time that a rollout waits to learn the health of a host that has applied the change.
 const UNCERTAINTY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The interval at which a skipped host retries a failed change while its services are still down.
-/// A rollout skips a host, instead of halting, if the host's failure is not blamed on the change.
+/// The interval at which a host retries a failed change while its services are down. It applies if
+/// the failure was not blamed on the change, so that the rollout went on without the host.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The context for monitoring one host's services in one rollout.
@@ -161,12 +162,9 @@ impl Watched<'_> {
             return None;
         }
 
-        // If this host has taken over a role such as database primary, start monitoring that role
-        // by adding it to `keys`.
-        //
-        // Wait one health check period first, because the promotion may have stopped another
-        // service here, such as the replica. If that stop were detected after the role is in
-        // `keys`, it would count as a failure rather than as part of the promotion.
+        // Start monitoring a role that this host has taken over, such as database primary. Wait one
+        // health check period first, so that the stop of its old replica service is still
+        // recognized as part of the promotion, and not as a failure.
         if let Some(role) = self.list_new_roles(&keys).pop()
             && !is_uncertain
             && timers.elapsed(self.timer(Timer::NewRole)) > longest_check_period(self.report)
@@ -207,9 +205,8 @@ impl Watched<'_> {
         let is_overdue = !is_shared && timers.elapsed(self.timer(Timer::Lost)) >= LOSS_LIMIT;
         if instance.health != Health::Failed {
             if timers.elapsed(self.timer(Timer::Recovered)) >= LOSS_LIMIT {
-                // The service has recovered. Stop `Timer::Lost` now, because all services that this
-                // rollout monitors on the host share that timer. If another service fails at the
-                // next tick, its outage must be timed from zero.
+                // The service has recovered. Reset the outage timer, because the host's other
+                // services share it, and one of them could fail at the very next tick.
                 timers.stop(&self.timer(Timer::Lost));
                 return Some(observing);
             }
@@ -229,9 +226,6 @@ impl Watched<'_> {
 
     /// Returns the key of the service that has replaced the stopped instance `lost`, if the host
     /// was promoted, for example from replica to primary.
-    ///
-    /// While a promotion may still be under way, also resets `Timer::Lost`, which measures how long
-    /// the instance has been down. This keeps the stop from counting as a failure.
     fn follow_promotion(&self, keys: &[String], lost: &str, timers: &mut Timers) -> Option<String> {
         let new_role = self
             .list_new_roles(keys)
@@ -243,14 +237,14 @@ impl Watched<'_> {
             return None;
         }
 
-        // The host seems to be changing roles, such as from replica to primary. That does not
-        // explain the stop of `lost` if the stop is older than `detection_delay`, because a role
-        // change at that time would have been noticed sooner.
+        // A promotion is noticed within `detection_delay`. If `lost` has been down for longer, this
+        // promotion is not what stopped it.
         let detection_delay = longest_check_period(self.report).max(SILENCE);
         if timers.elapsed(self.timer(Timer::Lost)) > detection_delay {
             return None;
         }
 
+        // Reset the outage timer, so that a promotion in progress does not count as a failure.
         timers.stop(&self.timer(Timer::Lost));
         new_role
     }
@@ -283,9 +277,10 @@ impl Watched<'_> {
 
         let is_up = self.state.availability(self.host, &self.participant.hook) == Availability::Up;
         if is_up && !self.participant.is_broken() {
-            // The service is healthy again, so retry the change at once, unless the values are
-            // known to work on other hosts (`KnownGood`). Such values may always fail on this host,
-            // and each retry would restart a working service.
+            // The service is healthy again, so retry the change at once.
+            //
+            // Do not retry `KnownGood` values, which have worked on other hosts. This host could
+            // fail with them every time, and each retry would restart a working service.
             return cause != SetAside::KnownGood;
         }
         !self.participant.has_turn()

@@ -45,8 +45,8 @@ pub(crate) struct CoveredHooks {
     pub(crate) trial: Trial,
 }
 
-/// The result so far of a hook's attempt to apply a change's values. If a later change overwrites
-/// those values, the coordinator uses this result to decide the earlier change's outcome.
+/// The result so far of a hook's attempt to apply a change's values. It is stored so that the
+/// change's outcome can still be decided after the values have been overwritten.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum Trial {

@@ -67,15 +67,12 @@ impl Halt {
         view.has_values_of(&self.view) && predates_fix
     }
 
-    /// Returns whether `host` may retry the failed values despite this halt. Only the host that
-    /// caused the halt may retry, and only in two cases:
-    ///
-    /// - Its attempt failed before replacing any file, and so did no harm.
-    /// - Its rendered files or hook settings ([`View::content`]) have changed since the failure, so
-    ///   a retry may succeed.
+    /// Returns whether `host` caused this halt, and is allowed to retry the failed values.
     pub(crate) fn exempts(&self, host: &str, view: &View) -> bool {
         let is_own_failure = self.host == host && view.has_values_of(&self.view);
         let renders_other_files = view.content != self.view.content;
+        // A `Rejection` replaced no file, so it is harmless to retry. Any other failure is worth a
+        // retry only if the rendered files or the hook's settings have changed since.
         is_own_failure && (self.cause == HaltKind::Rejection || renders_other_files)
     }
 
@@ -89,10 +86,9 @@ impl Halt {
         self.hook.file == hook.file || is_suspect
     }
 
-    /// Notes that a host has seen the version `view` of the keys. If `view` is newer than the
-    /// version that caused this halt and has different values, it is presumed to fix the failure.
-    /// `fixed_at` keeps the index of the earliest such version.
+    /// Updates `fixed_at` after a host has seen the version `view` of the keys.
     pub(crate) fn note_version(&mut self, view: &View) {
+        // Presume that the first change of the values after the failure is the fix.
         if view.index > self.view.index && !view.has_values_of(&self.view) {
             self.fixed_at = Some(self.fixed_at.map_or(view.index, |fix| fix.min(view.index)));
         }

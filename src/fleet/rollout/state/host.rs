@@ -69,12 +69,11 @@ pub(crate) struct ServiceInstance {
     /// last took this instance down. It keeps that host's announcement from being mistaken for a
     /// failover.
     pub(crate) had_peer: bool,
-    /// The keys of the services that are known to run alongside this instance on the same host.
+    /// The keys of other services that have stayed healthy on the same host as this instance.
     /// Recorded only for a service that runs on one host at a time, such as a database primary.
     ///
-    /// A host that becomes the primary may stop another service on purpose, such as its replica. A
-    /// promotion does not excuse the loss of a service listed here, because that service can run
-    /// beside the primary.
+    /// If one of them stops on a newly promoted primary, the promotion is not accepted as the
+    /// cause.
     pub(crate) companions: BTreeSet<String>,
     /// A hook that watches this instance's key, such as a load balancer's hook, but currently cannot apply changes.
     pub(crate) failing_follower: Option<FollowerName>,
@@ -132,9 +131,8 @@ pub(crate) enum Health {
 pub(crate) enum Redundancy {
     #[default]
     Alone,
-    /// Redundancy is unknown, so the service is treated as redundant to be safe. Tracking of
-    /// redundancy starts at cluster version 6. An instance has this state from the upgrade to that
-    /// version until its host's next report.
+    /// Unknown, and treated as redundant to be safe. The host has not reported since the upgrade to
+    /// cluster version 6, which began to track redundancy.
     Assumed,
     /// Another instance is announced at the same time. This does not prove redundancy yet, because
     /// one of the two may be a former primary that has not noticed its demotion.

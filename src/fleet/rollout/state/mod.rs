@@ -171,14 +171,14 @@ impl FleetState {
         self.hosts.get(host)?.instances.get(key)
     }
 
-    /// Returns the host's service instances that the hook's command may disrupt. Skips an instance
-    /// if it has failed over to another host, or if an operator has told the fleet to continue
-    /// without it.
+    /// Returns the service instances on `host` that the hook's command could disrupt.
     pub(crate) fn affected_instances<'a>(
         &'a self,
         host: &str,
         hook: &'a HookSettings,
     ) -> impl Iterator<Item = (&'a String, &'a ServiceInstance)> + Clone + use<'a> {
+        // `is_remembered` excludes an instance that has failed over to another host, or that an
+        // operator has told rollouts to ignore.
         self.instances_of(host).filter(|(key, instance)| {
             instance.health.is_remembered() && hook.affects(key, instance)
         })

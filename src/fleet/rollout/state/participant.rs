@@ -29,8 +29,8 @@ const RETRIES_MAX: u8 = 2;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Participant {
-    /// The revision of the rollout and drain records at which the host or an operator last changed
-    /// this record. A request whose sender has not seen this revision is rejected as outdated.
+    /// The fleet state's revision when the host or an operator last changed this record. A request
+    /// based on an earlier revision is rejected as outdated.
     pub(crate) revision: u64,
     pub(crate) hook: HookSettings,
     pub(crate) state: ParticipantState,
@@ -52,12 +52,11 @@ pub(crate) struct Participant {
     pub(crate) began_at: u64,
     /// The store index of the keys that the host most recently started to apply.
     pub(crate) began_index: u64,
-    /// The Unix time, in seconds, at which the host began its previous successful change. It is
-    /// used instead of `began_at` if the host gave up its latest turn without replacing any file.
+    /// The `began_at` of the host's previous successful change. Service failures are counted from
+    /// this time if the host gave up its latest turn without replacing any file.
     pub(crate) earlier_began_at: u64,
-    /// Whether a failed change may have overwritten the files of the host's last successful change
-    /// (`passed`). The flag stays set after a rollback, because the rollback may have restored even
-    /// older files.
+    /// Whether a failed change may have overwritten the files that were rendered from `passed`. A
+    /// rollback does not clear this flag, because it can restore files older than those.
     pub(crate) has_lost_passed_files: bool,
     /// A lower bound on the store index of the keys that this host would return to in a rollback of
     /// its latest change.
@@ -241,12 +240,12 @@ pub(crate) enum Priority {
 pub(crate) enum Watch {
     /// The service instances with these keys are monitored for failures until the rollout ends.
     Observing { keys: Vec<String> },
-    /// The service instance with the key `lost` has failed. `is_shared` is set if the service
-    /// failed at the same time on hosts that have not applied the change, which suggests that the
-    /// change is not the cause.
+    /// The service instance with the key `lost` has failed.
     Lost {
         keys: Vec<String>,
         lost: String,
+        /// Whether the service failed at the same time on hosts that have not applied the change.
+        /// That suggests another cause.
         is_shared: bool,
     },
     /// The host's services were down before its turn, and must come back for the change to count as successful.
@@ -431,24 +430,21 @@ impl Participant {
             .is_some_and(|allowed| allowed.is_like(view))
     }
 
-    /// Records that the host is waiting to apply `view`, a version of the keys, and ends any turn
-    /// that the host still holds. If the host has already failed with the same values, it stays in
-    /// a failed state instead of waiting.
+    /// Ends the host's turn, and records that it is waiting to apply `view`, a version of the keys.
     ///
-    /// Call this only if the host reports no unfinished change, because this function assumes that
-    /// any rollback on the host has finished.
+    /// Call this only if the host reports no unfinished change or rollback.
     pub(crate) fn wait(&mut self, view: &View) {
         self.end_turn();
 
+        // A host that has already failed with these values stays in a failed state.
         if !self.has_failed_with(view) {
             self.enter(ParticipantState::Waiting, view);
         } else if let Some(failure) = self.state.failure().cloned()
             && self.is_broken()
             && !self.hook.is_new
         {
-            // According to this record, the host has not yet rolled back its failed change. But the
-            // host reports no unfinished change, so assume that it has rolled back, and that its
-            // report of the rollback was lost.
+            // The host reports nothing unfinished, so assume that it has rolled back and that the
+            // message about the rollback was lost.
             self.state = ParticipantState::RolledBack { failure };
         }
     }
@@ -459,17 +455,16 @@ impl Participant {
         self.has_failed_after(self.began_at, key, instance)
     }
 
-    /// Returns whether `instance` started failing after the Unix time `time`.
-    ///
-    /// Always returns false if the hook does not affect the instance, or if a promotion explains
-    /// the failure. For example, a database that is promoted to primary is expected to fail its
-    /// health check as a replica.
+    /// Returns whether the hook affects `instance`, and the instance started failing after the Unix
+    /// time `time`.
     pub(crate) fn has_failed_after(
         &self,
         time: u64,
         key: &str,
         instance: &ServiceInstance,
     ) -> bool {
+        // Exclude services that stopped because of a promotion. For example, a new database primary
+        // is expected to fail its replica health check.
         self.hook.affects(key, instance)
             && instance.failing_since > Some(time)
             && !self.former_roles.contains(key)
@@ -549,18 +544,17 @@ impl Participant {
         self.has_lost_passed_files |= phase != Phase::Rejected;
     }
 
-    /// Marks the host as holding a turn until it reports again. Called after a cluster restore,
-    /// because the host may have begun a change since the backup.
-    ///
-    /// If the backup already shows a turn, keeps that turn. Adds no turn if an operator has told
-    /// the rollout to continue without the host.
+    /// Assumes, after a cluster restore, that the host holds a turn until it reports again. The
+    /// host may have begun a change since the backup.
     pub(crate) fn await_confirmation(&mut self, revision: u64) {
         self.request = None;
         self.watch = None;
 
         if let Some(turn) = self.state.turn_mut() {
+            // The backup already shows a turn, so keep that one.
             turn.holder = None;
         } else if self.priority != Priority::Released {
+            // Assume a turn, unless an operator has said to continue without the host (`Released`).
             self.state = ParticipantState::Unconfirmed {
                 turn: Turn::assumed(revision),
                 in_backup: Box::new(std::mem::take(&mut self.state)),
@@ -568,10 +562,7 @@ impl Participant {
         }
     }
 
-    /// Revokes the host's turn.
-    ///
-    /// After a restore from backup, a host that has not reported yet (`Unconfirmed`) is assumed to
-    /// hold a turn. This function revokes such an assumed turn too.
+    /// Revokes the host's turn, including a turn that is only assumed after a cluster restore.
     pub(crate) fn end_turn(&mut self) {
         if let ParticipantState::Changing { turn }
         | ParticipantState::RollingBack { turn, .. }
@@ -579,10 +570,9 @@ impl Participant {
         {
             *turn = None;
         } else if let ParticipantState::Unconfirmed { in_backup, .. } = &mut self.state {
-            // The host has not reported since the cluster was restored, so its turn is only
-            // assumed. Revoke that turn by returning to the state from the backup. Change `Applied`
-            // to `Waiting`, because the host may have applied other files since the backup.
+            // Drop the assumed turn by returning to the state from the backup.
             self.state = if **in_backup == ParticipantState::Applied {
+                // `Applied` may be stale: the host could have changed its files since the backup.
                 ParticipantState::Waiting
             } else {
                 std::mem::take(in_backup)

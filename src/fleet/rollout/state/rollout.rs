@@ -30,20 +30,17 @@ pub(crate) struct Rollout {
     pub(crate) ended_halt: Option<Halt>,
     /// The versions of the keys that the whole fleet has run, the newest first.
     pub(crate) known_good: Vec<View>,
-    /// The first failure of a previously healthy host to apply a version from `known_good`. That
-    /// failure is blamed on the host, because the values have worked before. If a second host fails
-    /// with the same values, the rollout halts.
+    /// The first failure of a healthy host to apply values that have worked before. One such
+    /// failure is blamed on the host. A second host's failure with those values halts the rollout.
     pub(crate) recovery_failure: Option<RecoveryFailure>,
-    /// The digests of the configurations that have kept a host healthy for the hook's `healthy-for`
-    /// period, newest first. Each digest covers the rendered files and the hook's settings
-    /// ([`View::content`]).
+    /// The digests (`View::content`) of the configurations that have kept a host healthy for the
+    /// hook's `healthy-for` period, newest first.
     ///
-    /// A host that later applies one of these configurations skips the `healthy-for` wait, unless
-    /// the hook sets `healthy-for` explicitly.
+    /// Later hosts with the same configuration skip that wait, unless the hook sets `healthy-for`
+    /// explicitly.
     pub(crate) proven_files: Vec<String>,
-    /// The ID of the latest request for hosts to reread their hook files and keys, and to confirm
-    /// that they are up to date. The ID is the revision of the rollout records at which the request
-    /// was made.
+    /// The revision of the rollout records at the latest probe. A probe asks all hosts to reread
+    /// their hook files and keys, and to confirm that they are up to date.
     pub(crate) probe: u64,
     /// The last version of the keys that succeeded on all hosts of the rollout.
     pub(crate) succeeded: Option<View>,
@@ -62,10 +59,11 @@ pub(crate) enum RolloutState {
     /// No host has applied the change successfully yet, so only one healthy host at a time may try it.
     Canary,
     /// One host has successfully applied the change, so up to `at-once` hosts may now apply it
-    /// concurrently. `passed` is the version of the keys that the host applied. `is_edit` is true
-    /// if its change included an edit of the hook file or a template.
+    /// concurrently.
     Rolling {
+        /// The version of the keys that the host applied.
         passed: View,
+        /// Whether the change included an edit of the hook file or a template.
         is_edit: bool,
     },
     Halted {
@@ -86,12 +84,11 @@ pub(crate) struct Pause {
 /// An undo of a key change, which hosts may apply even though the rollout is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PausedUndo {
-    /// The store index that a host must be past to get the undo during the pause. Applying the undo
-    /// also applies all earlier changes, so a host that is further behind would pick up changes
-    /// that the pause must hold back.
+    /// The store index that a host must be past to get the undo during the pause. Normally this is
+    /// the index just before the change that was undone.
     ///
-    /// Normally this is the index just before the change that was undone. If newer changes were in
-    /// effect at the time of the undo, it is the index just before the newest one.
+    /// After change A, change B and an undo of A, it is the index just before B instead. A host
+    /// that lacks B would otherwise get B along with the undo, despite the pause.
     pub(crate) applied_after: u64,
     /// The v2 index or v3 revision just before the undo.
     pub(crate) since: u64,
@@ -143,11 +140,8 @@ impl Rollout {
 
     /// Returns the latest version of the keys that succeeded on all hosts. A rollback restores this
     /// version.
-    ///
-    /// Both `succeeded` and `known_good[0]` record such a version, so the newer is used.
-    /// `known_good` can lag behind, because it is updated only when the rollout has no change in
-    /// progress.
     pub(crate) fn find_proven(&self) -> Option<&View> {
+        // Consider `succeeded` too, because `known_good` is not updated during a change.
         self.known_good
             .first()
             .into_iter()
@@ -160,21 +154,17 @@ impl Rollout {
     }
 
     /// Returns whether some host has already succeeded with the change that `participant` wants to
-    /// apply. Until then, only one healthy host at a time may try the change.
-    ///
-    /// The successful host must have applied the key values in `view`. If the participant's change
-    /// may include an edit of its hook file or templates, the successful host must have applied an
-    /// edit too.
+    /// apply. `view` is the version of the keys in that change.
     pub(crate) fn has_tried(&self, participant: &Participant, view: &View) -> bool {
         let RolloutState::Rolling { passed, is_edit } = &self.state else {
             return false;
         };
 
-        // `Participant::is_edit` detects an edit by comparing the hook's files with those of the
-        // host's last success (`participant.passed`). An existing hook can lack that record, for
-        // example after `host forget`. Assume an edit in that case.
+        // Check whether the change includes an edit of the hook file or a template. Assume so if
+        // there is no last success to compare with, as after `host forget`.
         let is_unknown = participant.passed.is_none() && !participant.hook.is_new;
         let may_be_edit = is_unknown || participant.is_edit(view);
+        // An edit counts as tried only if the successful host applied an edit too.
         passed.has_values_of(view) && (*is_edit || !may_be_edit)
     }
 
@@ -247,9 +237,8 @@ impl Rollout {
     /// `index` is the v2 index or v3 revision at which the restored keyspace continues. `revision`
     /// is the revision of the rollout and drain records.
     pub(crate) fn recover(&mut self, index: u64, revision: u64) {
-        // If the rollout is halted, raise the halt's index, so that the halt blocks every version
-        // of the keys from before the restore. A host may still report a version that is newer than
-        // the backup, and that version must not be mistaken for a fix.
+        // Make the halt block every version of the keys from before the restore. A host may still
+        // report a version that is newer than the backup, which would otherwise look like a fix.
         if let RolloutState::Halted { halt } = &mut self.state {
             halt.view.index = index.saturating_sub(1);
         }

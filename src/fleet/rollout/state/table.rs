@@ -162,12 +162,10 @@ impl RecordTable {
     }
 
     /// Transfers a member's records, including its turns and halts, from the name `old` to `new`.
-    ///
-    /// Edits the serialized records directly, because every member runs this when it applies the
-    /// log, and all must get identical bytes. Decoding and re-encoding could give different bytes
-    /// on different releases.
     pub(crate) fn rename(&mut self, old: &str, new: &str) {
         let mut has_moved = false;
+        // Edit the JSON as text, because every member must end up with identical bytes. Decoding
+        // and re-encoding could give different bytes on different releases.
         for (name, document) in self.documents.clone() {
             let moved = match RecordName::decode(&name) {
                 Some(RecordName::Host(host)) if host == old => RecordName::Host(new.to_owned()),
@@ -245,10 +243,9 @@ impl RecordTable {
     fn decode_record(&mut self, record: RecordName, document: &str) -> serde_json::Result<()> {
         let state = &mut self.state;
 
-        // When replacing the fleet's or a rollout's record, keep its nested maps, such as `hosts`.
-        // Their entries are stored as separate documents, so `document` does not contain them.
         match record {
             RecordName::Fleet => {
+                // Keep the revision and the nested maps, which are stored outside `document`.
                 *state = FleetState {
                     revision: state.revision,
                     rollouts: state.rollouts.clone(),
@@ -267,6 +264,7 @@ impl RecordTable {
             RecordName::Rollout(group) => {
                 let decoded = serde_json::from_str(document)?;
                 let rollout = state.rollouts.entry(group).or_default();
+                // Keep the participants, because each is stored in a document of its own.
                 *rollout = Rollout {
                     participants: rollout.participants.clone(),
                     ..decoded

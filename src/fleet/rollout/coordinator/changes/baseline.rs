@@ -52,9 +52,6 @@ fn find_succeeded<'a>(
 
     let mut passed = Vec::new();
     for (host, participant) in &rollout.participants {
-        // A version of the keys normally counts as successful once all hosts have applied it. Skip
-        // hosts whose faults are unrelated to the change, because one broken host would otherwise
-        // block every version.
         let was_down = matches!(
             participant.watch,
             Some(Watch::Down {
@@ -68,15 +65,16 @@ fn find_succeeded<'a>(
                 participant.applied_index < Some(good.index) && !participant.has_passed_with(good)
             });
 
-        // Skip a hook that is unable to run, so that the keys can count as successful without it.
-        // While a key change is in progress, wait for the hook instead, because it may just be
-        // restarting and may still try that change.
+        // While a change is in progress, do not count a hook as unable to run. It may just be
+        // restarting, and may still try the change.
         let is_unable = !has_open_change && hook.find_inability(participant, 0).is_some();
         let fault = find_service_fault(fleet.state, host, participant);
 
         if fault.as_ref().is_some_and(|fault| !fault.is_final) {
             return None;
         }
+        // Skip hosts whose faults are unrelated to the change. Otherwise one broken host would keep
+        // every version from counting as successful.
         if was_down
             || is_unable
             || has_missed_rollout
@@ -90,12 +88,12 @@ fn find_succeeded<'a>(
         passed.push(participant.passed.as_ref()?);
     }
 
-    // `passed` holds the version of the keys that last succeeded on each host. If all of them have
-    // the same values, they are equivalent, so return the newest. If not, return the oldest,
-    // because every host has reached at least that version.
+    // If all hosts have succeeded with the same values, their versions are equivalent, so use the
+    // newest.
     let newest = passed.iter().max_by_key(|view| view.index)?;
     if passed.iter().all(|view| view.has_values_of(newest)) {
         return Some(newest);
     }
+    // Otherwise use the oldest version, which every host has reached.
     passed.into_iter().min_by_key(|view| view.index)
 }

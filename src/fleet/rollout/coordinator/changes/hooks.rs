@@ -114,9 +114,9 @@ impl<'a> KnownHook<'a> {
         report.hook_keys.get(&self.group.hook)
     }
 
-    /// Returns whether this hook is still registered in the rollout that it belonged to before its
-    /// definition was edited. A rollout is identified by the hook's name and first watched key, so
-    /// an edit that names a different first key moves the hook to another rollout.
+    /// Returns whether an edit has moved this hook to another rollout, but the hook is still
+    /// registered in the old one. Changing the first watched key causes such a move, because that
+    /// key and the hook's name identify a rollout.
     pub(super) fn is_in_previous_rollout(&self) -> bool {
         if self.registered.is_some() || self.hook_key().is_none() {
             return false;
@@ -126,10 +126,10 @@ impl<'a> KnownHook<'a> {
         registrations.any(|(group, _)| group.api == self.group.api && group.hook == self.group.hook)
     }
 
-    /// Returns why the host refused to load the hook definition stored in `group.key`.
+    /// Returns why the host refused to load the hook definition stored in `group.key`, if it did.
     ///
-    /// A host's loader of hook definitions (`hooks-from`) is tracked as if it were a hook, and only
-    /// that loader has rejections. Returns `None` if `self` is an ordinary hook.
+    /// Applies only if `self` represents the host's `hooks-from` loader, which reads hook
+    /// definitions from keys. Returns `None` for an ordinary hook.
     pub(super) fn find_rejection(&self) -> Option<&'a RejectedHook> {
         let mut rejected = self.loading_source()?.rejected.iter();
         rejected.find(|hook| hook.key == self.group.key)
@@ -139,9 +139,11 @@ impl<'a> KnownHook<'a> {
         self.fleet.reports.hosts.get(self.host)
     }
 
-    /// Returns the status of the host's `hooks-from` loader if `self` stands for that loader, and
-    /// `None` for an ordinary hook. The loader reads hook definitions from keys, and is tracked as
-    /// if it were a hook named `SOURCE_NAME`.
+    /// Returns the status of the host's `hooks-from` loader, which reads hook definitions from
+    /// keys.
+    ///
+    /// The loader is tracked as a pseudo-hook named `SOURCE_NAME`. Returns `None` if `self` is any
+    /// other hook.
     fn loading_source(&self) -> Option<&'a HookSource> {
         if self.group.hook != SOURCE_NAME || self.reported.is_some() {
             return None;
@@ -218,9 +220,9 @@ impl<'a> KnownHook<'a> {
             return self.at(HookStage::Removed);
         };
 
-        // Do not count the change as applied if the hook has been failing since before the change.
-        // A hook can be failing even though `progress.applied` is up to date, because an edited
-        // `verify` command can fail on keys that were already applied.
+        // Do not count the change as applied if the hook has been failing since before it.
+        // `progress.applied` alone can miss that, for example if an edited `verify` command fails
+        // on keys that were already applied.
         let was_failing = progress
             .failure
             .as_ref()
@@ -285,14 +287,13 @@ impl<'a> KnownHook<'a> {
         let has_applied = participant.applied_index > Some(since);
         let fault = find_service_fault(state, self.host, participant);
 
-        // Set `is_proven` if the change has already succeeded on all hosts, and nothing casts doubt
-        // on that success here, such as a rollback or a service that is down. The change then
-        // counts as applied even if this hook is failing now, because a later change must have
-        // caused that failure.
+        // Look for signs that the change does not work on this host.
         let is_set_aside = participant.set_aside().is_some();
         let is_down = fault.as_ref().is_some_and(|fault| fault.is_final);
         let was_rolled_back =
             participant.has_lost_passed_files && participant.rollback_index <= since;
+        // Without such signs, trust a change that has already succeeded on all hosts. If this hook
+        // is failing now, a later change must be the cause.
         let is_proven = !was_rolled_back
             && since < rollout.succeeded_index()
             && !is_set_aside
@@ -333,18 +334,16 @@ impl<'a> KnownHook<'a> {
     /// Returns the key of a service instance that failed after the host applied a change. `since`
     /// is the store index just before that change.
     ///
-    /// A rollout stops monitoring its services when it finishes. This function catches later
-    /// failures, which occur while other hooks are still applying the same change.
+    /// One change can affect several hooks, and this hook's rollout stops monitoring services when
+    /// it finishes. This function catches failures while the other hooks are still working.
     pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
         let (_, participant) = self.registered?;
 
-        // Blame a failure on this change only if the host still has the files from it. There are
-        // two such cases:
-        //
-        // - `has_passed_turn`: the host applied the change in its latest turn.
-        // - `has_returned_turn`: the host applied the change in an earlier turn, and gave up its
-        //   latest turn without replacing the files.
+        // Blame a failure on this change only if the host still has the files from it. It does if
+        // it applied the change in its latest turn.
         let has_passed_turn = participant.applied_index >= Some(participant.began_index);
+        // It also does if it applied the change earlier, and then gave up its latest turn without
+        // replacing the files.
         let has_returned_turn = !has_passed_turn
             && participant.state.phase() == Phase::Waiting
             && !participant.has_lost_passed_files
@@ -407,13 +406,11 @@ impl<'a> KnownHook<'a> {
             }
         }
 
-        // During a halt, a newly joined host applies the last good values instead of this change
-        // (`has_fallen_back`). Report that host as `Halted`. It may retry the last good values
-        // indefinitely, so reporting it as `Changing` or `Waiting` could keep this change pending
-        // forever.
         let is_change_halted = rollout
             .active_halt()
             .is_some_and(|halt| halt.view.index > since && !halt.is_of_file);
+        // A host that joins during a halt applies the last good values instead of this change.
+        // Report it as `Halted`, so that its retries cannot keep this change pending forever.
         let has_fallen_back = is_change_halted
             && !has_seen_change
             && rollout

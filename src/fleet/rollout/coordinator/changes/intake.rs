@@ -82,9 +82,8 @@ pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
     drop_old_records(state);
 }
 
-/// Recomputes the list of affected hooks for each unfinished change that has `lacks_reports` set.
-/// Such a change was recorded before all hosts had reported their hooks, so its list may be
-/// incomplete.
+/// Recomputes which hooks an unfinished change affects, if some hosts had not yet reported their
+/// hooks when the change was recorded.
 fn complete_coverage(state: &mut FleetState, fleet: FleetHooks<'_>, observed: &Observations<'_>) {
     let incomplete = fleet
         .state

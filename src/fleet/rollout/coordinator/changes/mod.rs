@@ -79,11 +79,9 @@ pub(super) fn observe(
         }
     }
 
-    // A change may have just finished, so update each rollout's baseline: the last version of the
-    // keys that succeeded on all hosts.
-    //
-    // Do this before the next change starts. Between changes, `baseline::advance` ignores hooks
-    // that are unable to run. During a change, a single such hook would block the update.
+    // If a change has just finished, record which version of the keys has succeeded on all hosts.
+    // Do it now, because once the next change starts, a single hook that cannot run would block
+    // this update.
     if evidence.has_fresh_reports && state.changes != before.changes {
         baseline::advance(state, observed.hook_reports);
     }

@@ -67,9 +67,8 @@ impl<'a> FleetHooks<'a> {
         }
     }
 
-    /// Adds the state hooks whose definitions a change has edited to the change's `record`, so that
-    /// its outcome depends on those hooks too. A hook is added only once its host has loaded the
-    /// hook from the edited key.
+    /// Makes a change's outcome depend on the state hooks whose definitions it has edited. Adds
+    /// each such hook to `record` once its host has loaded the hook from the edited key.
     pub(super) fn cover_loaded_hooks(self, record: &mut ChangeRecord) {
         let mut loaded = Vec::new();
 

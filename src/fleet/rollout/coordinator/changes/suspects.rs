@@ -34,9 +34,8 @@ pub(super) struct Inquiry {
     pub(super) suspects: Vec<Suspect>,
     /// The changes that have been undone, as (change, undo) pairs.
     undone: Vec<(KeyChange, KeyChange)>,
-    /// The store index just before the hook was added, if one of the examined changes created the
-    /// key that defines the hook. Failures up to this index are ignored, because they predate the
-    /// hook.
+    /// The store index just before the hook's definition was created, if the search found that
+    /// change. Failures up to this index predate the hook, and are ignored.
     added_after: Option<u64>,
 }
 
@@ -66,10 +65,10 @@ impl<'a> Incident<'a> {
         let has_local_edit = hook.hook_key().is_none() && (halt.is_of_file || has_edited_file);
         let has_edited_template = hook.progress().is_some_and(|progress| progress.is_edited);
 
-        // Find the store index of the keys with which the rollout last succeeded. If none is
-        // recorded, estimate it from the versions that the hosts have applied. For example, none is
-        // recorded if the rollout was halted when the cluster upgraded to version 6.
+        // Find the store index of the rollout's last success.
         let baseline = if rollout.succeeded_index() == 0 {
+            // No success is recorded, for example because the rollout was halted during the upgrade
+            // to cluster version 6. Estimate the index from what the hosts have applied.
             let applied = rollout
                 .participants
                 .values()
@@ -83,15 +82,14 @@ impl<'a> Incident<'a> {
             rollout.succeeded_index()
         };
 
-        // Find the store index at which the hook failed. Normally, the halt records it. But a hook
-        // that is defined in a key can be deleted and recreated, and then fail again with the same
-        // values. The halt keeps its old index in that case, so use the index of the host's latest
-        // failure.
+        // Find the store index at which the hook failed.
         let mut index = halt.view.index;
         if let Some((_, participant)) = hook.registered
             && hook.hook_key().is_some()
             && participant.has_failed_with(&halt.view)
         {
+            // Prefer the host's latest failure. The halt's index is outdated if the hook's
+            // definition was deleted and recreated, and then failed with the same values.
             index = index.max(participant.view.index);
         }
 
@@ -224,9 +222,8 @@ impl<'a> Incident<'a> {
 
         let mut changes = Vec::new();
         for change in watched.take(CHANGES_MAX) {
-            // Search backwards only as far as the newest change that succeeded and that this hook
-            // has applied. Stopping at `baseline`, the rollout's last recorded success, is not
-            // enough: `baseline` lags behind if only some hosts watch the changed keys.
+            // Stop at a successful change that this hook has applied. Such a change can be newer
+            // than `self.baseline`, which lags if only some hosts watch the changed keys.
             let has_succeeded = state
                 .changes
                 .get(&change.id)
@@ -250,20 +247,16 @@ impl<'a> Incident<'a> {
         values.is_some_and(|values| values.before.is_none())
     }
 
-    /// Returns whether `change` introduced this hook, in which case no earlier change can have
-    /// caused the hook's failure. A change introduces a hook by creating the key that defines it,
-    /// or by editing that key while the hook has no recorded success.
+    /// Returns whether this hook is new as of `change`. If so, no earlier change can have caused
+    /// the hook's failure.
     fn is_introduced_by(&self, change: &KeyChange) -> bool {
         let Some(values) = self.hook.hook_key().and_then(|key| change.keys.get(key)) else {
             return false;
         };
 
-        // Treat an edited hook as newly created if it has no recorded success (`baseline` is 0).
-        // That can happen in two cases:
-        //
-        // - The edit changed the hook's first watched key. That key identifies the rollout, so the
-        //   earlier successes are recorded under a different rollout.
-        // - The previous definition was rejected, so it never ran.
+        // An edited hook also counts as new if it has no recorded success. For example, its
+        // previous definition was rejected, or the edit moved it to another rollout by changing its
+        // first watched key.
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }

@@ -31,11 +31,10 @@ pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>) {
     change.covered = all_covered;
 }
 
-/// Looks for a failure that predates a change: either a failure of `hook` itself, or the failure
-/// that halted its rollout. `since` is the store index just before the change.
+/// Returns the store index of the newest keys that had already failed before a change. `since` is
+/// the store index just before that change.
 ///
-/// Returns the store index of the keys that could not be applied. If there are several such
-/// failures, returns the highest index.
+/// Counts both the failures of `hook` itself and the failure that halted its rollout.
 fn find_earlier_failure(hook: &KnownHook<'_>, since: u64) -> Option<u64> {
     let mut indices = Vec::new();
 

@@ -119,9 +119,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Returns whether the change's outcome can be decided. All hooks must have finished with the
-    /// change. If a hook was unsuccessful or was removed, a grace period must also have passed, in
-    /// which that hook can retry or restart.
+    /// Returns whether the change's outcome can be decided, which requires all hooks to have
+    /// finished with the change.
     fn has_settled(&self, results: &[HookResult], timers: &mut Timers) -> bool {
         let has_stage = |stage| results.iter().any(|result| result.stage == stage);
         let may_miss_hook = self.change.lacks_reports
@@ -133,6 +132,7 @@ impl<'a> Judge<'a> {
             return false;
         }
 
+        // Give an unsuccessful or removed hook time to retry or restart.
         let grace = if has_stage(HookStage::Unable) {
             RESTART_GRACE
         } else if has_stage(HookStage::Removed) || !have_succeeded(results) {
@@ -153,12 +153,9 @@ impl<'a> Judge<'a> {
             };
         };
 
-        // `later` has overwritten some or all of this change's keys, so this change normally ends
-        // as superseded. Report it as failed instead if both conditions hold:
-        //
-        // - `later` has reverted none of this change's keys.
-        // - This change is still the only suspected cause of a failure, which means that `later`
-        //   left the bad values in place.
+        // A change whose keys were overwritten by `later` normally ends as superseded. But report
+        // it as failed if its bad values are still in place: `later` reverted none of its keys, and
+        // it is still the only suspect for a failure.
         if !later.is_reversal && self.is_sole_suspect(findings) {
             return self.describe_failure(results, findings);
         }
@@ -287,9 +284,8 @@ impl<'a> Judge<'a> {
             })
             .collect();
 
-        // Include halts that have already ended, because they can be the only record of a failure.
-        // That happens if a host reports its failure after the keys have changed again, in which
-        // case the halt ends at once.
+        // Include halts that have ended, because they can be the only record of a failure. For
+        // example, a halt ends at once if the keys changed again before the failure was reported.
         if let Some(rollout) = self.fleet.state.rollouts.get(group) {
             incidents.extend(
                 rollout

@@ -36,12 +36,9 @@ impl Answer {
     }
 }
 
-/// Decides whether the queued turn or reboot `id` may begin. If `id` goes ahead of earlier
-/// requests, updates their `overtaken` counts, because a request may be overtaken only a limited
-/// number of times.
+/// Decides whether the queued turn or reboot `id` may begin.
 ///
-/// `is_overdue` means that the requester has waited too long for a host ahead of it, and may skip
-/// that host.
+/// `is_overdue` lets the requester skip a host ahead of it, for which it has waited too long.
 pub(in crate::fleet::rollout::coordinator) fn admit(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -61,18 +58,16 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
         return queue.refuse(id, &Blocker::NewLeader);
     }
 
+    // Update the earlier requests that `id` overtakes. `absent` is set if `id` does so because it
+    // has timed out waiting.
     for ((host, group), is_ready) in queue.list_overtaken(id) {
         update_ticket(state, host, group, |ticket| match absent {
-            // `id` has timed out waiting for the requests ahead of it, and now overtakes them. Drop
-            // this overtaken request from the queue, because its host was free to begin and did
-            // not.
+            // Drop a request whose host was free to begin, but did not.
             Some(_) if is_ready => None,
-            // Keep the earlier request of `host` in the queue, because it is blocked and had no
-            // chance to begin.
-            //
-            // Reset its `overtaken` count, because at `OVERTAKEN_MAX` later requests would have to
-            // wait behind it. If a dead host is blocking the request, they could wait forever.
+            // Keep a blocked request, but reset its `overtaken` count. At the limit it would hold
+            // up all later requests, possibly forever if a dead host is blocking it.
             Some(_) => Some(Ticket::new(ticket.number)),
+            // Count how often the request is overtaken, so that it cannot starve.
             None => Some(Ticket {
                 overtaken: ticket.overtaken.saturating_add(1).min(OVERTAKEN_MAX),
                 ..ticket
@@ -100,9 +95,8 @@ fn skip_absent_host(
     granted: WaiterId<'_>,
     absent: &str,
 ) {
-    // Suspend the turn requests that were waiting behind `absent`, so that later requests may
-    // overtake them. The waiting hosts may be unreachable too, and each would then cost another
-    // timeout. A host that is alive ends its suspension by repeating its request, and keeps its
+    // Suspend the turn requests that were waiting behind `absent`. Their hosts may be unreachable
+    // too, and each would cost another timeout. A live host repeats its request, and keeps its
     // place in the queue.
     for (&(host, group), verdict) in &queue.verdicts {
         let is_behind = matches!(verdict, Some(Blocker::Obstacle(Obstacle::Precedence { host })) if host == absent);
@@ -151,10 +145,6 @@ impl<'a> Queue<'a> {
     ///
     /// - A load balancer's hook is failing, so traffic could keep going to `host`.
     /// - `host` has the last healthy instance of a service, and another instance will soon be back.
-    ///
-    /// If no other instance is expected back, waiting would not help, so even the last healthy
-    /// instance is drained, with a warning. Refusing would break scripts that rely on drains
-    /// succeeding.
     pub(crate) fn check_drain(&self, host: &'a str, is_forced: bool) -> Answer {
         let planned = Disruption::of_host(host, DisruptionKind::Drained);
         let others: Vec<_> = self
@@ -198,6 +188,8 @@ impl<'a> Queue<'a> {
             return true;
         };
 
+        // Wait only if another instance will soon be back. Otherwise waiting would not help, and
+        // refusing would break scripts that rely on drains succeeding.
         let is_on_its_way = matches!(
             cause,
             Some(OutCause::Turn { .. } | OutCause::Reboot | OutCause::Resumed)
@@ -222,11 +214,7 @@ impl<'a> Queue<'a> {
     }
 
     /// Lists the earlier, competing requests that `id` would overtake if it were granted now. The
-    /// caller counts how often each request is overtaken, to prevent starvation.
-    ///
-    /// - A request that is ready to begin is listed with `true`.
-    /// - A blocked request is listed with `false`. It is included only if it is the first competing
-    ///   request of its rollout, and its blocker will clear without an operator.
+    /// flag is true for a request that is ready to begin, and false for a blocked one.
     fn list_overtaken(&self, id: WaiterId<'_>) -> Vec<(WaiterId<'a>, bool)> {
         let Some(granted) = self
             .waiters
@@ -246,6 +234,8 @@ impl<'a> Queue<'a> {
                 .is_none_or(|group| groups.insert(group));
             match self.verdicts.get(&rival.id()).and_then(Option::as_ref) {
                 None => passed.push((rival.id(), true)),
+                // Include a blocked request only if it is the first of its rollout, and its blocker
+                // will clear without an operator.
                 Some(blocker) if is_first_of_rollout && self.is_transient(blocker) => {
                     passed.push((rival.id(), false))
                 }

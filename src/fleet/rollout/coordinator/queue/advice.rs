@@ -51,9 +51,9 @@ impl Queue<'_> {
         let waits_for_return =
             needs_free_turn || matches!(blocker, Blocker::Obstacle(Obstacle::Out { .. }));
 
-        // Suggest `rollout release` only if the blocking host has stopped reporting. If that host
-        // is still busy with its change, releasing it would put two hosts out of service at once.
         let command = match blocker.host() {
+            // Suggest a release only for a host that has stopped reporting. Releasing one that is
+            // still busy with its change would put two hosts out of service at once.
             Some(awaited) if waits_for_return && self.state.is_silent(awaited) => {
                 Some(format_command("rollout release", &[awaited], &[]))
             }
@@ -87,17 +87,14 @@ impl Queue<'_> {
         }
     }
 
-    /// Finds a second reason why the request `id` is stuck, if `blocker` says only that another
-    /// host holds the turn.
-    ///
-    /// Such a wait normally counts as temporary, but failing hosts could take turns forever. So if
-    /// the turn's holder keeps failing, this function checks whether the request is also blocked
-    /// because it would take down a service's last healthy instance. If so, returns that second
-    /// blocker.
+    /// Returns a lasting reason for the request `id` to wait, if `blocker` says only that another
+    /// host holds the turn. The lasting reason is that a service would lose its last healthy
+    /// instance.
     fn find_hidden_blocker(&self, id: WaiterId<'_>, blocker: &Blocker) -> Option<Blocker> {
         let Blocker::Obstacle(Obstacle::Busy { host: holder, .. }) = blocker else {
             return None;
         };
+        // A wait for the turn is normally brief, but a failing host could take turns forever.
         if !self.keeps_failing(holder) {
             return None;
         }
@@ -129,25 +126,26 @@ impl Queue<'_> {
         match blocker {
             Blocker::FailingFollower { .. } | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,
 
-            // Count a wait for another host as stuck only if that host keeps failing or makes no
-            // progress.
+            // The wait is for the service's other instance, on `host`, to become available.
             Blocker::LastInstance {
                 host,
                 health,
                 cause,
                 ..
             } => {
+                // Expect a short wait if that instance is still announced, or was stopped on
+                // purpose and will soon be forgotten. This holds only if no turn, drain or reboot
+                // (`cause`) has taken it out.
                 let ends_soon =
                     cause.is_none() && (health.is_announced() || *health == Health::Stopped);
                 !ends_soon && (self.keeps_failing(host) || !self.is_progressing(host))
             }
+            // The wait is for `host` to finish its turn or to return to service.
             Blocker::Obstacle(Obstacle::Busy { host, .. } | Obstacle::Out { host, .. })
             | Blocker::Canary { host } => !self.is_progressing(host),
 
-            // A service has failed on a host that applied the change. Normally this blocker clears
-            // soon, because the rollout halts or the service recovers. But the rollout does not
-            // halt if the service is also failing on hosts without the change (`is_shared`), so
-            // count that case as stuck.
+            // A service that fails after a change normally recovers or halts the rollout. There is
+            // no halt if it also fails on hosts without the change, so only that case is stuck.
             Blocker::LostService { host, .. } => {
                 let updated = group.and_then(|group| self.state.participant(host, group));
                 updated.is_some_and(|updated| {

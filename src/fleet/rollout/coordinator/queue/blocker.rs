@@ -10,17 +10,18 @@ use crate::fleet::rollout::{ListedBlocker, Obstacle, OutCause};
 pub(super) enum Blocker {
     /// A reason that older clients also understand, such as a halt or another host's turn.
     Obstacle(Obstacle),
-    /// The waiting host has the last healthy instance of `service`, and so must not go down. The
-    /// remaining fields describe an unavailable instance on another host. `cause` is set if a turn,
-    /// drain or reboot has made that instance unavailable.
+    /// The waiting host has the last healthy instance of `service`, and so must not go down.
     LastInstance {
         service: String,
+        /// Another host, whose instance of `service` is unavailable.
         host: String,
+        /// The health of the unavailable instance.
         health: Health,
+        /// The turn, drain or reboot that made the instance unavailable, if any.
         cause: Option<OutCause>,
     },
-    /// Several hosts announce `service`, but health checks have yet to show that their instances
-    /// work at the same time. One of the keys could be left over from a failover.
+    /// It is not yet known whether `service` is redundant. Several hosts announce it, but until
+    /// their next health checks, one announcement could be left over from a failover.
     UnknownRedundancy {
         service: String,
     },

@@ -28,9 +28,8 @@ pub(super) struct Disruption<'a> {
     pub(super) hook: Option<Hook<'a>>,
     /// Whether the affected services were already down before the disruption began.
     pub(super) was_down: bool,
-    /// Whether the request for this turn, drain or reboot is trusted, and so may delay unrelated
-    /// rollouts. For example, with access control on, a hook's request is trusted only if it is
-    /// authenticated as an enrolled host or as root.
+    /// Whether this disruption is allowed to delay unrelated rollouts. With access control on, a
+    /// hook must be authenticated as an enrolled host or as root for that.
     pub(super) is_trusted: bool,
 }
 

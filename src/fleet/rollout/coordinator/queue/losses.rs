@@ -41,9 +41,8 @@ impl<'a> Safety<'a> {
             .or_insert_with(find_loss)
             .clone()?;
 
-        // A service is down, or may be down, on a host that has applied the change. Block further
-        // turns, but let a host go back to known-good values. Those must differ from the values
-        // that the failing host runs.
+        // Despite the service failure, let this host go back to known-good values, unless the
+        // failing host runs those very values.
         let wanted = participant.wanted()?;
         let is_undo = rollout.is_known_good(wanted)
             && !rollout
@@ -53,19 +52,16 @@ impl<'a> Safety<'a> {
         (!is_undo).then_some(loss)
     }
 
-    /// Decides whether a host that has queue priority because of a service failure (`Rank::Down`)
-    /// must still wait. `planned` is that host's requested turn.
-    ///
-    /// - If a service that the hook affects on that host is still down, returns `None`, because the
-    ///   change may repair it.
-    /// - If none is down any more, returns a blocker if the same change has already broken a
-    ///   service on another host.
+    /// Returns a reason to delay the turn `planned`, whose host has priority in the queue because
+    /// of a service failure.
     fn check_repair(&self, planned: &Disruption<'a>) -> Option<Blocker> {
         let Hook {
             rollout,
             participant,
             ..
         } = planned.hook?;
+        // Allow the turn while any service that the hook affects is still down, because the change
+        // may repair it.
         if self.state.availability(planned.host, &participant.hook) != Availability::Up {
             return None;
         }
@@ -73,12 +69,11 @@ impl<'a> Safety<'a> {
         let wanted = participant.wanted()?;
         let wants_other_values = !participant.has_passed_with(wanted);
 
+        // There is nothing left to repair, so wait if the same change has broken another host.
         rollout.others(planned.host).find_map(|(host, updated)| {
-            // Check whether `host` has applied the change that `planned.host` wants. For a change
-            // of keys, compare only the values, because the rendered files may differ between
-            // hosts. For any other change, such as a local edit, compare the rendered files and
-            // hook settings too.
             let passed = updated.passed.as_ref()?;
+            // Recognize a key change by its values alone, because rendered files can differ between
+            // hosts. For other changes, the files and hook settings must match too (`is_like`).
             let has_change =
                 passed.is_like(wanted) || wants_other_values && passed.has_values_of(wanted);
             let (key, health) = find_doubt(self.state, host, updated)?;

@@ -38,10 +38,9 @@ use crate::fleet::rollout::{
 };
 
 /// The maximum number of later requests that may overtake a blocked request for a turn or reboot.
-/// The limit keeps the blocked request from starving.
 ///
-/// Without any overtaking, a fleet-wide rollout would delay all other rollouts, because it queues a
-/// request for every host.
+/// Overtaking keeps one fleet-wide rollout from delaying all other rollouts. The limit keeps the
+/// blocked request from starving.
 const OVERTAKEN_MAX: u8 = 8;
 
 /// A snapshot of the queued turns and reboots. For each request, it records what blocks the
@@ -172,9 +171,6 @@ impl<'a> Queue<'a> {
     /// If `waiter` may begin and would take its host out of service now, adds it to `plan`. Later
     /// requests then count that host as out of service.
     fn schedule<'q>(&self, waiter: &'q Waiter<'a>, plan: &mut Plan<'a, 'q>) -> Option<Blocker> {
-        // A request that may begin normally reserves capacity: later requests count its host as out
-        // of service. A reboot reserves none while another host is rebooting, because its own host
-        // stays in service until the reboot lock is free.
         let is_reboot = |other: &Disruption<'_>| {
             other.is_trusted
                 && matches!(
@@ -182,6 +178,9 @@ impl<'a> Queue<'a> {
                     DisruptionKind::Rebooting | DisruptionKind::Returning(Cause::Reboot)
                 )
         };
+        // Decide whether later requests must count this host as out of service. They need not if it
+        // wants to reboot while another host is rebooting, because it keeps serving until the
+        // reboot lock is free.
         let reserves_capacity =
             waiter.planned.hook.is_some() || !plan.disruptions.iter().any(is_reboot);
 
@@ -237,9 +236,8 @@ impl<'a> Queue<'a> {
             return Some(blocked.planned.host);
         }
 
-        // To prevent starvation, `waiter` normally waits for the requests that have already been
-        // overtaken too often (`plan.starving`). Let it go ahead if its host is already out of
-        // service, because those requests may be waiting for that host to come back.
+        // If the host is already out of service, let it go ahead. Earlier requests might be waiting
+        // for it to come back.
         let is_out = self.disruptions.iter().any(|own| {
             own.host == waiter.planned.host
                 && (own.is_return() || own.kind == DisruptionKind::Broken)
@@ -248,6 +246,7 @@ impl<'a> Queue<'a> {
             return None;
         }
 
+        // To prevent starvation, wait for a competing request that has been overtaken too often.
         let starving = plan
             .starving
             .iter()

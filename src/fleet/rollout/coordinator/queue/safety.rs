@@ -67,16 +67,14 @@ impl<'a> Safety<'a> {
             return Some(Blocker::Obstacle(Obstacle::Rebooting));
         }
 
-        // If this host has failed and the rollout has moved on without it, let it retry the same
-        // change only in these cases:
-        //
-        // - The coordinator has allowed the retry (`failure.may_retry`).
-        // - The host has nothing to roll back to, so it needs a retry to recover
-        //   (`request.is_retry`).
-        // - The failed attempt replaced no files, so it did not disrupt the service
-        //   (`Phase::Rejected`).
+        // If the rollout has moved on after this host failed, block a retry of the same change.
         let failure = participant.state.failure()?;
         let request = participant.request.as_ref()?;
+        // Allow the retry if:
+        //
+        // - The coordinator has permitted it.
+        // - The host has nothing to roll back to (`is_retry`), and needs a retry to recover.
+        // - The failed attempt replaced no files (`Rejected`), and so did no harm.
         let may_retry =
             failure.may_retry || request.is_retry || participant.state.phase() == Phase::Rejected;
         if may_retry || !participant.view.is_like(request.wanted.as_ref()?) {
@@ -124,11 +122,10 @@ impl<'a> Safety<'a> {
             .or_else(|| self.check_redundancy(waiter))
     }
 
-    /// Returns whether `other.host` cannot get a turn until the turn `planned` has repaired a
-    /// failed service.
+    /// Returns whether `other.host` is waiting for `planned.host` to repair a failed service. For
+    /// example, `other.host` cannot take its turn while it runs the last healthy instance.
     ///
-    /// If so, `other.host` must not count towards the `at-once` limit, even though it is out of
-    /// service. Counting it could make the two hosts wait for each other forever.
+    /// Such a host must not count towards `at-once`, or the two could wait for each other forever.
     fn awaits_repair(&self, other: &Disruption<'a>, planned: &Disruption<'a>) -> bool {
         let list_waiting = || {
             self.state
@@ -230,9 +227,7 @@ impl<'a> Safety<'a> {
             return hook.rollout.participants.contains_key(disruption.host);
         }
 
-        // `waiter` is a reboot request. Count `disruption.host` towards the limit only if one of
-        // its hooks has taken it out of service, and it shares a rollout with the waiting host.
-        // Other reboots need not count, because the reboot lock already limits their number.
+        // `waiter` wants to reboot. The other host counts only if the two share a rollout.
         let has_both = |rollout: &Rollout| {
             [disruption.host, waiter.planned.host]
                 .into_iter()
@@ -243,13 +238,12 @@ impl<'a> Safety<'a> {
                         .is_some_and(|participant| participant.hook.trust.is_trusted())
                 })
         };
+        // Count only disruptions by hooks, because the reboot lock already limits reboots.
         disruption.hook.is_some() && self.state.rollouts.values().any(has_both)
     }
 
-    /// Returns whether the failed hook `broken` may have taken down a service that `waiter` would
-    /// also disrupt, without the leader noticing. The leader cannot see the outage of a service
-    /// that has no announcer. As a precaution, the failed host can then count towards the `at-once`
-    /// limit of `waiter`.
+    /// Returns whether the failed hook `broken` could have caused an undetected outage of a service
+    /// that `waiter` would also disrupt.
     fn may_hide_outage(&self, broken: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
         if broken.is_in_rollout_of(&waiter.planned) {
             return broken
@@ -262,6 +256,7 @@ impl<'a> Safety<'a> {
             (Some(failed), Some(wanted)) => !failed.iter().any(|name| wanted.contains(name)),
             (None, _) | (_, None) => false,
         };
+        // The leader can detect an outage only if the service has an announcer.
         let is_observed = self
             .state
             .instances_of(broken.host)
@@ -349,13 +344,11 @@ impl<'a> Safety<'a> {
 
         // Also check the instances that this turn has already withdrawn. A load balancer keeps
         // sending them traffic if its hook failed to apply the withdrawal.
-        //
-        // Skip a withdrawn instance if its service has no other healthy instance. The load
-        // balancer's hook may then be failing because no backend is left. It would recover only
-        // after this turn, so waiting for it would deadlock.
         let is_in_turn = planned
             .hook
             .is_some_and(|hook| hook.participant.has_turn() && !hook.participant.is_broken());
+        // Skip an instance that has no healthy substitute. The load balancer's hook could be
+        // failing for lack of backends, and would then recover only after this turn.
         let withdrawn = self
             .state
             .instances_of(planned.host)
@@ -376,13 +369,12 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns a blocker if `waiter` would disrupt a service whose redundancy is still unknown.
-    ///
-    /// Two announced instances may be redundant, or one may be a former primary that has not
-    /// noticed its demotion. `waiter` must wait until health checks tell these cases apart. If it
-    /// broke a redundant instance before then, the failure could be mistaken for a normal failover.
+    /// Returns a blocker if `waiter` would disrupt a service whose redundancy is still unknown. If
+    /// the change broke such a service, the failure could be mistaken for a normal failover.
     fn check_redundancy(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
         let planned = &waiter.planned;
+        // Two announced instances do not prove redundancy: one could be a former primary that has
+        // not noticed its demotion. Further health checks will tell.
         let is_undecided = |instance: &ServiceInstance| {
             instance.has_check && instance.redundancy == Redundancy::Overlapping
         };
@@ -466,16 +458,12 @@ impl<'a> Safety<'a> {
         announced.iter().find(is_substitute).cloned()
     }
 
-    /// Returns whether the service key `key` appears to come from another host that is still being
-    /// set up. The `planned` turn, drain or reboot must not rely on that instance to take over
-    /// traffic.
-    ///
-    /// All of these conditions must hold:
-    ///
-    /// - A segment of the key is that host's name.
-    /// - The host is running a hook for the first time.
-    /// - The host has not listed the key in its status report yet.
+    /// Returns whether `key` seems to announce an instance on another host that is still being set
+    /// up. Such an instance cannot be relied on to take over traffic.
     fn precedes_first_report(&self, key: &str, planned: &Disruption<'a>) -> bool {
+        // Guess the host's name from the key's segments, such as `w2` in `services/web/w2`. That
+        // host is still being set up if it has not reported the key yet, and is running a hook for
+        // the first time.
         key.split('/')
             .filter(|host| *host != planned.host && self.state.instance(host, key).is_none())
             .flat_map(|host| self.state.hooks_of(host))
@@ -511,38 +499,32 @@ impl<'a> Safety<'a> {
             return false;
         }
 
-        // Count `peer` as available if the hook on its host cannot run until `planned.host` has
-        // finished. The two hosts would otherwise wait for each other forever.
-        //
-        // In particular, that hook must wait if `planned.host` has yet to roll back a failed change
-        // (`is_broken`), because the rollback may be retried at any time.
         let is_waiting = disruption
             .hook
             .is_some_and(|hook| hook.participant.request.is_some())
             && !disruption.is_running();
+        // `planned` goes first if it has a failed change to roll back, which it can retry at any
+        // time. It also goes first if it holds a turn, unless the other hook has failed.
         let goes_first = planned.hook.is_some_and(|hook| {
             hook.participant.is_broken()
                 || hook.participant.has_turn() && disruption.kind != DisruptionKind::Broken
         });
+        // `peer` stays available while its host waits for `planned` to finish. Counting it as
+        // unavailable would make the two hosts wait for each other forever.
         if is_waiting && (goes_first || self.awaits_repair(disruption, planned)) {
             return false;
         }
 
-        // Count `peer` as unavailable if `disruption` affects it.
-        //
-        // A failed hook (`Broken`) can take `peer` down at any time by retrying its rollback. But
-        // `affects` may only be guessing: it assumes that a hook without a `services` setting
-        // affects every service on the host. So count a failed hook only if one of these holds:
-        //
-        // - The hook has a `services` setting.
-        // - The hook is in the same rollout as `planned`.
-        // - The hook has already taken `peer` down.
         let has_disrupted_peer = disruption
             .hook
             .is_some_and(|hook| hook.participant.disrupted.contains(peer.key));
+        // Look for evidence that the hook really controls `peer`. `affects` alone is a guess: it
+        // assumes that a hook without a `services` setting affects every service on its host.
         let is_related = disruption.is_in_rollout_of(planned)
             || disruption.named_services().is_some()
             || has_disrupted_peer;
+        // A failed hook can take `peer` down at any time by retrying its rollback. Count that risk
+        // only if there is such evidence.
         (disruption.kind != DisruptionKind::Broken || is_related)
             && disruption.affects(peer.key, peer.instance)
     }
@@ -581,16 +563,15 @@ impl<'a> Safety<'a> {
 }
 
 /// Returns whether the health of the service instance `member` matters for the `planned` turn,
-/// drain or reboot.
-///
-/// Only instances on other hosts matter. If an instance is known only from an unauthenticated
-/// source (`is_unproven`), its host must also be in the same rollout as `planned`.
+/// drain or reboot. Only instances on other hosts matter.
 fn is_peer(member: &Member<'_>, planned: &Disruption<'_>) -> bool {
     let is_in_rollout = || {
         planned
             .hook
             .is_some_and(|hook| hook.rollout.participants.contains_key(member.host))
     };
+    // An instance that was reported without authentication counts only in its host's own rollouts,
+    // so that a forged report cannot delay other rollouts.
     member.host != planned.host && (!member.instance.is_unproven || is_in_rollout())
 }
 
@@ -610,11 +591,10 @@ fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blo
         return None;
     }
 
-    // Check whether as many hosts hold a turn as `at-once` allows.
+    // Count the hosts that hold a turn, and compare with `at-once`.
     //
-    // If the requester's services are already down, count only the hosts that are running a command
-    // or a rollback. The other hosts with a turn may be waiting for the requester to recover, so
-    // counting them could deadlock.
+    // If the requester is already down, skip holders that are not running a command or a rollback.
+    // They could be waiting for the requester to recover, which would be a deadlock.
     let mut holders = others
         .iter()
         .filter(|other| other.is_in_rollout_of(planned) && other.holds_turn())

@@ -1,7 +1,7 @@
 //! The `!file` tag of a keys file, which uses another file's content as a key's value.
 //!
-//! Paths are confined to the keys file's directory. Otherwise, a pull request could expose any file
-//! on the CI machine that runs `etcdctl diff` on it.
+//! Paths are confined to the keys file's directory. Otherwise, a malicious pull request could make
+//! `etcdctl diff` in CI print any file on the CI machine.
 
 use std::io;
 use std::path::{Component, Path};

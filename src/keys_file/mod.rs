@@ -156,12 +156,11 @@ fn is_json(path: &Path, text: &str) -> bool {
     }
 }
 
-/// Returns the canonical directory that contains `path`, or `None` for a stream such as a pipe.
-///
-/// The `!file` tag may read only files below this directory. For a symlink, the result is the
-/// link's directory and not the target's, so that the link's author cannot choose what `!file` may
-/// read.
+/// Returns the canonical directory of the keys file at `path`, or `None` for a stream such as a
+/// pipe. The `!file` tag is confined to this directory.
 fn find_directory(path: &Path) -> Option<PathBuf> {
+    // Take the parent before resolving symlinks. Otherwise, a keys file that is a symlink could
+    // give `!file` access to any directory.
     let directory = std::path::absolute(path)
         .ok()?
         .parent()?

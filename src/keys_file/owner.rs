@@ -26,10 +26,10 @@ pub(super) fn name_owner(directory: &Path, path: &Path) -> String {
     name[name.ceil_char_boundary(name.len().saturating_sub(FILE_BYTES_MAX))..].to_owned()
 }
 
-/// Returns the repository's name: the last component of the origin URL, without `.git`. Without an
-/// origin, takes the name from the checkout's path. Reads git's files directly, because CI may not
-/// have `git` installed.
+/// Returns the repository's name, such as `site` for the origin `https://example.com/ops/site.git`.
+/// Without an origin, takes the name from the checkout's path.
 fn name_repository(root: &Path) -> Option<String> {
+    // Read git's files directly, because CI may not have `git` installed.
     let read = |path: &Path| user_file::read(path, MIB).ok();
     let mut git = root.join(".git");
 

@@ -104,8 +104,10 @@ pub(super) fn parse(text: &str, directory: Option<&Path>) -> Result<KeysFile, Ke
     Ok(parser.file)
 }
 
-/// Returns whether a keys file may contain `key`. Rejects NUL and empty, `.` or `..` components, because hooks and
-/// the v2 API would read such a key as a different key.
+/// Returns whether a keys file may contain `key`.
+///
+/// Rejects NUL characters, and paths such as `/a//b`, `/a/./b` or `/a/../b`. Hooks and the v2 API
+/// would read those as a different key.
 pub(super) fn is_valid_key(key: &str) -> bool {
     let mut names = key.strip_prefix('/').unwrap_or(key).split('/');
     !key.contains('\0') && names.all(|name| !matches!(name, "" | "." | ".."))
@@ -298,8 +300,8 @@ impl KeysParser<'_> {
         }
     }
 
-    /// Appends `node` to `json` as compact JSON. Avoids `serde_json::Value`, which would lose the
-    /// order of object keys and the exact digits of numbers.
+    /// Appends `node` to `json` as compact JSON. Preserves the order of object keys and the exact
+    /// digits of numbers, which converting the whole node to a `serde_json::Value` would lose.
     fn write_json(&self, key: &str, node: &Node, json: &mut String) -> Result<(), KeysFileError> {
         let to_string = |text: &str| serde_json::Value::from(text).to_string();
         let is_literal = |text: &&str| {

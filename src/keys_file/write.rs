@@ -43,8 +43,8 @@ pub(crate) fn format_keys_file(
         let mut parents = Vec::new();
         let mut start = prefix.len() + 1;
         for (end, _) in path.match_indices('/') {
-            // Do not nest below a parent that has a value (possible in v3), because a YAML name cannot hold both a value
-            // and a mapping.
+            // Nest only below a parent that has no value, because a YAML entry cannot hold both a
+            // value and children. In v3, `/a` and `/a/b` can both have values.
             if end > start && !keys.contains_key(&key[..end]) {
                 parents.push(&path[start..end]);
                 start = end + 1;

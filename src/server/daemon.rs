@@ -173,11 +173,10 @@ impl Observed {
         }
     }
 
-    /// Waits until the daemon's status differs from `known` in its role or in its notice of an
-    /// expired certificate.
+    /// Waits until the daemon's role or certificate expiry status differs from `known`.
     ///
-    /// A worker rechecks its status only when its route to the members changes. The caller must
-    /// therefore also check periodically for expired certificates.
+    /// The caller must also check for expiry periodically, because on a worker this wakes up only
+    /// when the route to the members changes.
     async fn changed(&mut self, known: &Status, tls: &Tls) {
         loop {
             self.wait_for_update().await;
@@ -339,9 +338,8 @@ async fn check_liveness(condition: &Observed, limit: Duration) -> Result<(), Sta
 struct Status {
     /// A description of the server's role, its leader and the number of members.
     role: String,
-    /// The end of a member's status line: the index, the term and any divergence warning. Unlike a
-    /// change of `role`, a change here does not trigger a status update, because the index changes
-    /// with every write.
+    /// The end of a member's status line: the index, the term and any divergence warning. It
+    /// changes with every write, so a change here waits for the next periodic status update.
     progress: String,
     /// The expiry time of the server's certificate, or `None` if it has not expired.
     expired: Option<Timestamp>,
@@ -486,9 +484,8 @@ impl<Read: Fn() -> Result<Action, ConfigError>> Reload<Read> {
         }
     }
 
-    /// Logs the options that have changed since startup and need a restart. Also logs
-    /// "configuration reloaded" if the certificate and secret files were reloaded
-    /// (`are_files_reloaded`).
+    /// Logs the outcome of a reload, including the changed options that need a restart.
+    /// `are_files_reloaded` says whether the certificate and secret files were reloaded.
     fn report_changes(&self, config: &MemberConfig, are_files_reloaded: bool) {
         // Leave the verbosity out of the comparison, because verbosity is the only option that can
         // change without a restart.

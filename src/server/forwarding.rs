@@ -24,9 +24,8 @@ pub(super) fn start(
 ) {
     let (connector, reloads) = if let Some(managed) = &tls.managed {
         // Forward requests with this host's certificate, so they run with this host's rights. That
-        // is safe, because only requests from the local Unix socket are forwarded. A standby with
-        // managed TLS forwards nothing for remote clients, since it cannot check whether they are
-        // enrolled.
+        // is safe, because with managed TLS a standby forwards only requests from its local Unix
+        // socket.
         let mut connector = managed.tls.connector.clone();
         connector.is_required = true;
         (connector, None)

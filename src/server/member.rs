@@ -319,10 +319,8 @@ impl Member {
         }
     }
 
-    /// Transfers leadership before a shutdown, if this member is the leader. Delays the shutdown
-    /// until a successor is elected, because the successor needs this member's vote and last log
-    /// entries. Gives up after two election timeouts, or after `TRANSFER_WAIT_MAX` if that is
-    /// shorter.
+    /// Transfers leadership before a shutdown, if this member is the leader. Waits a limited time
+    /// for a successor.
     pub(super) async fn transfer_leadership(&self, election_timeout: Duration) {
         let me = self.identity.id;
         let leader = || self.handle.applied().raft_status.leader;
@@ -330,6 +328,8 @@ impl Member {
             return;
         }
 
+        // Keep running until a successor is elected, because it needs this member's vote and last
+        // log entries.
         let transfer = async {
             while leader().is_none_or(|leader| leader == me) && self.has_linked_voter() {
                 self.running.transfer_leadership();
@@ -415,20 +415,17 @@ impl Member {
 }
 
 /// Returns the credentials that this member accepts from joining hosts.
-///
-/// They include the discovery token that is saved in the data directory, even if `-discovery` now
-/// names another token. An operator revokes the saved token in either of two ways:
-///
-/// - By turning on managed TLS.
-/// - By setting a peer secret and removing `-discovery`.
 fn admission_policy(
     config: &MemberConfig,
     directory: &DataDir,
     access: &PeerAccess,
 ) -> AdmissionPolicy {
+    // Use the discovery token saved in the data directory, even if `-discovery` now names another.
     let token = directory
         .credentials()
         .and_then(|credentials| credentials.token.clone());
+    // An operator revokes that token by turning on managed TLS, or by replacing `-discovery` with a
+    // peer secret.
     let is_revoked =
         config.managed.is_on || config.discovery.is_none() && !access.secrets.current().is_empty();
     AdmissionPolicy {
@@ -537,11 +534,7 @@ fn describe(
     }
 }
 
-/// Returns the log index that must be applied before clients are served. This is normally the saved
-/// commit index. A sole voter must apply its whole log, because all its entries are committed even
-/// if the saved index lags behind.
-///
-/// The result is at least 1, so that a member without data waits for the leader's snapshot.
+/// Returns the log index that must be applied before clients are served.
 fn needed_index(prepared: &PreparedMember) -> u64 {
     let recovered = &prepared.recovered;
     let last = recovered.entries.last().map_or(0, |entry| entry.index);
@@ -551,11 +544,13 @@ fn needed_index(prepared: &PreparedMember) -> u64 {
         .iter()
         .any(|entry| entry.kind == EntryKind::Membership);
 
+    // All entries of a sole voter are committed, even if its saved commit index lags behind.
     let known = if is_single_voter && !has_changed {
         last
     } else {
         recovered.hard_state.commit
     };
+    // Return at least 1, so that a member without data waits for the leader's snapshot.
     known.max(recovered.snapshot.index).max(1)
 }
 

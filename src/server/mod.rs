@@ -392,10 +392,8 @@ impl Server {
         Ok(())
     }
 
-    /// Turns a removed member into a standby, and moves its data into a subdirectory.
-    ///
-    /// If the cluster was formed from etcd 3's options or data, the member stops instead and leaves
-    /// its data in place, as in etcd 3.
+    /// Turns a removed member into a standby, and moves its data into a subdirectory. In a cluster
+    /// formed from etcd 3's options or data, the member stops instead.
     fn leave(&mut self) -> Result<(), Failure> {
         let member = match std::mem::replace(&mut self.role, Role::None) {
             Role::Member(member) => member,
@@ -407,6 +405,7 @@ impl Server {
         };
 
         if member.handle().applied().store.is_etcd3() {
+            // Stop and leave the data in place, as etcd 3 does.
             self.role = Role::Removed(member);
             return Ok(());
         }

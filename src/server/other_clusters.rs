@@ -86,15 +86,13 @@ impl OtherClusters {
     }
 
     /// Detects that this member and a configured peer have each founded a cluster, although they
-    /// should share one. Runs only while this member's cluster is unused and has no other members,
-    /// because only then can that cluster be abandoned without loss.
+    /// should share one.
     ///
-    /// Returns a failure if this member must yield: the peer's cluster has more members or, in a
-    /// tie, the peer's address sorts first. This member then stops, and joins the peer's cluster
-    /// when it is restarted.
+    /// Returns a failure if this member must stop. It joins the peer's cluster at its next start.
     async fn watch_rivals(&self) -> Option<Failure> {
         let others = self.spec.list_others([], &self.config.peers);
         let own_address = peer_address(&self.spec.peer_url).ok()?.to_string();
+        // This cluster can be abandoned without loss only while it is unused and has one member.
         let is_unused = || {
             let store = &self.handle.applied().store;
             store.is_forming() && store.members().count() == 1 && !store.is_used()
@@ -104,6 +102,7 @@ impl OtherClusters {
             sleep(RECHECK_INTERVAL).await;
             let states = join_all(others.iter().map(|address| probe(&self.local, address))).await;
             for (address, state) in others.iter().zip(&states) {
+                // The cluster with more members survives. In a tie, the lower address wins.
                 let has_lower_address = || address.to_string() < own_address;
                 let has_more_members = || states.iter().filter(|other| *other == state).count() > 1;
                 if let PeerState::Member(cluster) = state
@@ -120,10 +119,10 @@ impl OtherClusters {
         None
     }
 
-    /// Lists the other hosts that are registered with the discovery token, if this member was
-    /// restored or recovered. Returns an empty list for any other member.
+    /// After a restore or recovery, lists the other hosts that are registered for discovery. They
+    /// might have been restored too, into separate clusters.
     ///
-    /// The caller checks whether those hosts were restored too, and now form separate clusters.
+    /// Returns an empty list if this member was neither restored nor recovered.
     async fn list_registered(&self) -> Vec<Address> {
         if self.founding == Some(Founding::Forced)
             && let Ok(Some(tokens)) = super::tls::token_directory(&self.config)
@@ -136,9 +135,8 @@ impl OtherClusters {
 
     /// Keeps dialing a configured peer address for as long as it belongs to no member.
     ///
-    /// The host at that address may be a former member that was removed for being down longer than
-    /// `removeDelay`, and was then reinstalled. The connection tells the host that this cluster
-    /// exists, so that it joins instead of founding a new one.
+    /// A former member might have been reinstalled at that address. The connection tells it that
+    /// this cluster exists, so that it joins instead of founding a new one.
     async fn watch_address(&self, address: &Address) {
         let is_there = |member: &Member| MemberSpec::from(member.clone()).is_at(address);
         let mut members = self.known.members();
@@ -173,12 +171,11 @@ impl OtherClusters {
         WARNING_INTERVAL
     }
 
-    /// Detects whether this cluster was founded by accident. Acts only while the cluster has one
-    /// member. Returns a failure if this member should stop and join its original cluster.
+    /// Watches for connections from another cluster that expects a member at this address. They
+    /// arrive if a reinstalled member has founded a new cluster while all its peers were down.
     ///
-    /// A reinstalled member may found a new cluster if all its peers are down. When the peers come
-    /// back, they still connect to that member's address. This function therefore watches for
-    /// connections from another cluster.
+    /// Returns a failure if this member should stop and join the other cluster. Acts only while
+    /// this cluster has one member.
     async fn watch_callers(&self) -> Option<Failure> {
         let mut callers = self.access.port.foreign_members();
         loop {
@@ -190,12 +187,11 @@ impl OtherClusters {
             }
 
             let address = &caller.address;
+            // Joining the other cluster discards this member's data. Check `may_yield` again after
+            // the two requests, because a client might have written a key meanwhile.
             if self.may_yield()
                 && self.wait_for_state(address, PeerState::Member(caller.cluster)).await
                 && let Ok(DryRun::Accepted) = dry_run_join(&self.access, &self.spec, std::slice::from_ref(address)).await
-                // Check again that the store holds no client data, because joining the other
-                // cluster would discard that data. A client may have written a key while the two
-                // requests above were in flight.
                 && self.may_yield()
             {
                 return Some(Failure::Other(format!(
@@ -229,19 +225,15 @@ impl OtherClusters {
         true
     }
 
-    /// Returns whether this member may abandon its cluster to join another. All of these conditions
-    /// must hold:
-    ///
-    /// - The member founded its cluster alone, is still the only member, and stores no client data.
-    ///   So nothing is lost.
-    /// - The member is configured to check for an existing cluster before it founds one
-    ///   (`listen_time`). `-force`, for example, turns that check off.
-    /// - The member can authenticate the other cluster, or is configured to trust any peer that
-    ///   reaches it.
+    /// Returns whether this member is allowed to abandon its cluster and join another. It must be
+    /// able to authenticate the other cluster, or be configured to trust any peer.
     fn may_yield(&self) -> bool {
         let config = &self.config;
         let store = &self.handle.applied().store;
+        // Nothing is lost if the cluster has no other member and no client data.
         let is_unused = store.members().count() == 1 && !store.is_used();
+        // Respect options such as `-force`, which turn off the search for an existing cluster.
+        // `listen_time` is then `None`.
         is_unused
             && self.founding == Some(Founding::Alone)
             && listen_time(config).is_some()

@@ -14,9 +14,8 @@ use crate::wal::find_replaced;
 /// host. `check` uses the list to refuse a start that would leave etcd's data unimported.
 const LIST: &str = "OXETCD_OTHERS_LIST";
 
-/// The environment variable that names the data directory of an upstream etcd on this host. The
-/// package sets it only if that etcd ran more recently than oxetcd. oxetcd's own data is then
-/// older, so `check` can refuse to start.
+/// The environment variable that names an upstream etcd's data directory whose data is newer than
+/// oxetcd's. The package sets it if that etcd ran more recently on this host than oxetcd did.
 const NEWER: &str = "OXETCD_NEWER_DATA";
 
 /// Fails if an existing etcd on this host has data that oxetcd would ignore when started with the

@@ -446,8 +446,8 @@ async fn bind(listen: &Listen, flag: &'static str) -> Result<Vec<TcpSocket>, Por
     Ok(sockets)
 }
 
-/// Binds a socket to the first of `addresses` that works, so that a host without IPv6 can fall back to IPv4. `[::]` also
-/// accepts IPv4 unless `is_v6_only` is set, regardless of `net.ipv6.bindv6only`.
+/// Binds a socket to the first of `addresses` that works, so that a host without IPv6 can fall back
+/// to IPv4.
 fn bind_first(
     addresses: impl IntoIterator<Item = SocketAddr>,
     is_v6_only: bool,
@@ -462,6 +462,8 @@ fn bind_first(
 
         let bound = socket.and_then(|socket| {
             if address.is_ipv6() {
+                // Set explicitly whether `[::]` also accepts IPv4, because the default depends on
+                // the sysctl `net.ipv6.bindv6only`.
                 SockRef::from(&socket).set_only_v6(is_v6_only)?;
             }
 

@@ -80,9 +80,6 @@ pub(super) fn open(config: &MemberConfig, tls: &Tls, role: Role) -> Arc<Reporter
 
 /// Restores the hook and service statuses from the member's last run. Returns a future that saves
 /// them in the data directory whenever they change.
-///
-/// Saves nothing below cluster version 4, so that the host can still be downgraded. An older
-/// release would refuse to start if it found this unknown file in a directory without member data.
 pub(super) fn keep_statuses(
     reporter: Arc<Reporter>,
     disk: RealDisk,
@@ -105,6 +102,8 @@ pub(super) fn keep_statuses(
 
             let json = summarize(reporter.report().items);
             let disk = disk.clone();
+            // Save nothing before cluster version 4, so that the host can still be downgraded.
+            // Older releases refuse to start if the directory has this file but no member data.
             if json != saved && handle.applied().store.version() >= ClusterVersion::V4 {
                 saved.clone_from(&json);
                 if let Ok(Err(error)) = spawn_blocking(move || save_statuses(&disk, &json)).await {

@@ -126,8 +126,8 @@ fn check() -> Result<Forecast, Failure> {
     };
 
     runtime.block_on(async {
-        // If a configuration file was unreadable (`is_whole` is false), check only the options that
-        // are known to be set. The other options may be set in the unreadable file.
+        // `is_whole` is false if a configuration file was unreadable. In that case, skip the checks
+        // of options that seem unset, because that file might set them.
         let knows_peer_tls = is_whole || config.peer_tls.is_some();
         let connector = check_tls(&config, &mut forecast);
         let peers = if knows_peer_tls { connector } else { None };

@@ -43,8 +43,7 @@ use crate::wal::{ENROLMENT_FILE, RealDisk, load_enrolment, save_enrolment};
 const INTERVAL: Duration = Duration::from_secs(15);
 
 /// The interval at which a worker confirms its enrolment with a member older than 0.4.0. It is
-/// shorter than `INTERVAL`, because such a member reports CA changes only in response to these
-/// confirmations. Newer members also report them in response to ordinary polls.
+/// short because these requests are the only way to learn of new CAs from such a member.
 const OLD_MEMBER_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The retry interval for confirming a worker's enrolment, while the members refuse the worker or
@@ -81,14 +80,10 @@ struct Record {
     cas: Vec<P256Key>,
     /// MACs, issued by members, that prove that this worker has received the CAs in `cas`.
     ///
-    /// The cluster records which CAs each worker has, and rejects a worker whose CAs are all
-    /// obsolete. After a restore of a backup from before a secret rotation, that record lists only
-    /// old CAs. The worker then uses these MACs to show that it has a current CA.
+    /// A cluster that is restored from an old backup forgets that the worker has the newer CAs.
+    /// Without this proof, it could reject the worker for having only obsolete ones.
     endorsements: BTreeSet<String>,
     /// The id of the last join token used, to detect that the worker was given a new token.
-    ///
-    /// A new token resets the trusted CAs (`cas`) to the CA that the token names. A restart with
-    /// the same token must leave `cas` alone, because the members may have retired that CA since.
     token: Option<ShortId>,
 }
 
@@ -141,6 +136,8 @@ impl Enrolment {
         };
         check_name(&record.name).map_err(|error| Failure::Options(format!("-name: {error}")))?;
 
+        // Reset the trusted CAs only for a new token. A token that was used before could name a CA
+        // that the members have since retired.
         if let Some(JoinToken { claims, .. }) = &token
             && record.token != Some(claims.id)
         {
@@ -190,8 +187,8 @@ impl Enrolment {
         &self.record.name
     }
 
-    /// Returns a receiver for the error of the latest check-in, the periodic request with which the
-    /// worker stays enrolled. The value is `None` after a success.
+    /// Subscribes to the outcome of the worker's latest attempt to enrol or stay enrolled. The
+    /// value is an error message, or `None` after a success.
     pub(super) fn refusal(&self) -> watch::Receiver<Option<String>> {
         self.refusal.subscribe()
     }
@@ -311,9 +308,6 @@ impl Enrolment {
 
     /// Asks the member at `address` to confirm this worker's enrolment. Includes the join token if
     /// the cluster does not currently accept the worker.
-    ///
-    /// The worker may trust several CAs, but sends the token only to a server certified by the CA
-    /// that the token names. The other CAs may derive from a stolen peer secret.
     async fn ask(&self, upstream: &Upstream, address: &Address) -> io::Result<Verdict> {
         if upstream.dialer.is_stalled(address) {
             return Err(io::ErrorKind::TimedOut.into());
@@ -323,14 +317,15 @@ impl Enrolment {
         let is_due =
             |token: &&JoinToken| self.refusal.borrow().is_some() && cas.contains(&token.claims.ca);
         if let Some(token) = self.token.as_ref().filter(is_due) {
+            // Send the token only to a server certified by the CA that the token names. The
+            // worker's other CAs could derive from a stolen peer secret.
             let pinned = Connector::required();
             key.configure(&pinned, name, &[token.claims.ca])
                 .map_err(io::Error::other)?;
             match connect(address, &pinned).await {
                 Ok(connection) => return self.send(connection, Some(token)).await,
-                // The TLS handshake has failed, perhaps because the member no longer uses the CA
-                // that the join token names. Connect again below, trusting all known CAs. Do not
-                // send the token then, because it is meant only for a member with that CA.
+                // The member might no longer use the join token's CA. Fall through to a request
+                // that trusts all known CAs, but does not reveal the token.
                 Err(ConnectError::Tls(..)) if cas.len() > 1 => {}
                 Err(error) => return Err(error.into()),
             }
@@ -343,9 +338,8 @@ impl Enrolment {
         self.send(connect(address, &self.tls).await?, None).await
     }
 
-    /// Sends this worker's enrolment request over a dedicated `connection`. Unlike the connection
-    /// that the worker's other requests share, a dedicated one works even if the worker is not
-    /// enrolled.
+    /// Sends an enrolment request over a dedicated `connection`. This works even before the worker
+    /// is enrolled, when it cannot use its shared connection.
     async fn send(
         &self,
         mut connection: Connection,

@@ -53,14 +53,12 @@ impl Placement {
         }
     }
 
-    /// Returns this worker's preferred member, or `None` if the worker already uses it. Each worker
-    /// ranks the members differently, which spreads the workers over the cluster.
-    ///
-    /// If the member in use is one of the configured `peers`, only those peers are candidates.
+    /// Returns this worker's preferred member, or `None` if the worker already uses it.
     pub(super) fn find_home(&self, in_use: &Polled, peers: &[Address]) -> Option<Address> {
         let is_peer = |address: &Address| peers.iter().any(|peer| peer.is_same_endpoint(address));
         let is_configured = is_peer(&in_use.address);
 
+        // A worker that uses one of its configured `peers` may switch only to another of them.
         let candidates = in_use
             .listed
             .iter()
@@ -94,8 +92,8 @@ impl Placement {
         Some(home)
     }
 
-    /// Schedules another attempt, after a short delay, to switch this worker back to its preferred
-    /// member. Called in advance, in case the current attempt fails.
+    /// Schedules an early retry of the switch back to the preferred member. Call this before
+    /// attempting the switch, so that the retry is already set if the attempt fails.
     pub(super) fn retry_soon(&mut self) {
         self.next_attempt = Some(Instant::now() + jitter(self.busy_delay.next_delay()));
     }

@@ -30,11 +30,11 @@ pub(super) struct Polled {
     pub(super) cluster: String,
     /// The client addresses of all members.
     pub(super) listed: Vec<Address>,
-    /// A digest of all members' URLs and CAs. While it is unchanged, the worker does not fetch the
-    /// member list again. `None` if the polled member is older than 0.4.0, in which case `quorum`
-    /// is `None` too.
+    /// A digest of all members' URLs and CAs, so that the worker refetches the member list only
+    /// when it has changed. `None` if the polled member is older than 0.4.0.
     pub(super) members_digest: Option<u64>,
     pub(super) has_leader: bool,
+    /// The member's confirmation of a quorum. Members older than 0.4.0 never send one.
     pub(super) quorum: Option<Quorum>,
 }
 

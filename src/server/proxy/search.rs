@@ -13,9 +13,8 @@ use crate::cluster::Address;
 use crate::membership::client::list_reasons;
 use crate::net::liveness::Freshness;
 
-/// The timeout for each further response in a search for a healthy member. It applies once an
-/// unhealthy member has responded, so that an unresponsive member cannot delay the next health
-/// check.
+/// How long a search waits for each further response, once it has an unhealthy member to fall back
+/// on. The limit keeps an unresponsive member from delaying the next health check.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
 /// The lowest store index of a recovered or restored cluster. A recovery or restore makes the index
@@ -59,9 +58,9 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns whether any member of the cluster has responded so far. Checking `unhealthy` is
-    /// enough, because the search ends as soon as a healthy member responds.
+    /// Returns whether any member of the cluster has responded so far.
     pub(super) fn has_reached_member(&self) -> bool {
+        // A response from a healthy member would already have ended the search.
         self.unhealthy.is_some()
     }
 
@@ -112,20 +111,19 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Chooses a fallback member for this worker, after the search has found no healthy member of
-    /// the worker's own cluster. In order of preference:
+    /// Chooses a fallback member after the search has found no healthy one. Prefers an unhealthy
+    /// member of this worker's cluster to a member of another cluster.
     ///
-    /// 1. An unhealthy member of the worker's own cluster.
-    /// 2. A member of another cluster, if all members that responded belong to that cluster.
-    ///
-    /// If the worker has reached its own cluster since startup (`is_pinned`), it accepts another
-    /// cluster only if that cluster was created by a recovery or restore. This keeps the worker
-    /// from switching to an empty cluster that a reinstalled host has founded.
+    /// `is_pinned` says whether the worker has reached its own cluster since startup.
     pub(super) async fn settle(mut self, is_pinned: bool) -> Result<Polled, NoRoute> {
         if let Some(member) = self.unhealthy {
             return Ok(member);
         }
 
+        // Switch to another cluster only if all members that responded belong to it.
+        //
+        // A pinned worker also requires a recovered or restored cluster. It must not switch to an
+        // empty one that a reinstalled host has founded.
         if let Some(member) = self.foreign.first()
             && self
                 .foreign

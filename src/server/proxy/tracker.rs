@@ -68,20 +68,18 @@ pub(in crate::server) struct Tracker {
     /// ignored.
     sources: u32,
     recorded: Value,
-    /// Whether this process has reached its cluster since it started. Once it has, it accepts a
-    /// different cluster ID only if a recovery or restore created that cluster. Without this rule,
-    /// it could switch to an empty cluster that a reinstalled host has founded.
+    /// Whether this process has reached its cluster since it started. If so, it refuses other
+    /// clusters, such as an empty one that a reinstalled host has founded. A cluster created by a
+    /// recovery or restore is still accepted.
     is_pinned: bool,
     /// Whether the last check found a healthy member.
     is_healthy: bool,
     placement: Placement,
     /// The last poll response from the member that currently receives the forwarded requests.
     last: Option<Polled>,
-    /// The start of the current `PEERS_INTERVAL`, which rate-limits polls of the `-peers`
-    /// addresses. Reset whenever `check` finds a healthy member or allows one of those polls.
-    ///
-    /// The rate limit applies only after the cluster was first reached, and only while some known
-    /// member still seems to be running.
+    /// The time at which a check last found a healthy member, or was allowed to poll the `-peers`
+    /// addresses. Once the cluster has been reached, those polls are limited to one per
+    /// `PEERS_INTERVAL` while any known member seems to be running.
     members_verified: Instant,
     /// The reason why enrolment failed. If set, it is reported as the cause when no member is
     /// usable.
@@ -176,9 +174,8 @@ impl Tracker {
                 continue;
             }
             if !was_pinned {
-                // The worker has just reached its cluster for the first time. Poll again at once,
-                // to send the worker's heartbeat. The first poll may have lacked it, because a
-                // heartbeat is sent only once the cluster id is known.
+                // This was the first contact with the cluster. Poll again at once to send the
+                // worker's heartbeat, which cannot be sent until the cluster ID is known.
                 continue;
             }
 
@@ -248,9 +245,8 @@ impl Tracker {
         self.record(&route);
         self.publish(route, departure);
 
-        // Cache the member's confirmation that the cluster has a quorum. The worker uses it to
-        // respond to the liveness checks of local programs. If the member is unhealthy, let the
-        // previous confirmation expire instead.
+        // Cache a healthy member's confirmation that the cluster has a quorum. Until it expires,
+        // the worker uses it to respond to the liveness checks of local programs.
         if member.is_healthy() {
             self.upstream.quorum.send_replace(member.quorum);
         }
@@ -359,13 +355,11 @@ impl Tracker {
             return Ok(found);
         }
 
-        // Poll the current member once more before switching, because it may just have recovered
+        // Poll the current member once more before switching, because it might just have recovered
         // from a stall or an election.
-        //
-        // Enforce the time limit `LAST_CHANCE` with an outer `timeout`. `poll_healthy` on its own
-        // keeps waiting while the member answers other requests, which even a member without a
-        // quorum can do.
         let polling = poller.poll_healthy(in_use, Freshness::Recent, LAST_CHANCE);
+        // Add a hard timeout. `poll_healthy` keeps waiting while the member answers other requests,
+        // which even a member without a quorum can do.
         let recovered = timeout(LAST_CHANCE, polling).await.ok().flatten();
         Ok(recovered.unwrap_or(found))
     }
@@ -402,16 +396,15 @@ impl Tracker {
             return Ok(member);
         }
 
-        // No known member is healthy, so try the `-peers` addresses next. Polling them opens new
-        // connections, so it is rate-limited (`asks_peers`) as long as any known member is running.
-        //
-        // Count a member with a stalled connection as running, because polling it through `-peers`
-        // would only time out again.
+        // Check whether any known member is still running. Count a stalled connection too, because
+        // polling that member through `-peers` would only time out again.
         let is_stalled = |member| self.upstream.dialer.is_stalled(member);
         let members_exist =
             search.has_reached_member() || poller.route.members.iter().any(is_stalled);
         let peers = match &self.leader {
             Some(leader) => list_leader(leader),
+            // Polling `-peers` opens new connections, so obey the rate limit (`asks_peers`) while a
+            // known member is running.
             None if members_exist && !asks_peers => return search.settle(self.is_pinned).await,
             None => self.peers.clone(),
         };

@@ -34,12 +34,9 @@ impl Bystanders {
         }
 
         let records = by_client.entry(host.clone()).or_default();
-        // If the client's hook has restarted (`seen` is 0), forget its recorded failure, so that it
-        // may retry the same values.
-        //
-        // This gives the operator a way to force a retry. `etcdctl rollout resume` cannot do so: it
-        // changes the replicated records, but a client's records exist only in this member's
-        // memory.
+        // Forget the hook's failure when it restarts (`seen` is 0), so that an operator can force a
+        // retry. `etcdctl rollout resume` cannot do that, because it changes only replicated
+        // records.
         if request.seen == 0 {
             records.rollouts.remove(&group);
         }

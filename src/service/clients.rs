@@ -14,9 +14,10 @@ use crate::net::managed::read_public_key;
 const TTL_MAX: u64 = 36_525 * 24 * 3600;
 
 impl Service {
-    /// Enrols a client or renews its certificate, using the current CAs. On renewal, pass `None`
-    /// for `public_key` or `ttl` to keep the existing public key or expiry. A `ttl` of 0 means no
-    /// expiry.
+    /// Enrols a client or renews its certificate, using the current CAs. `ttl` is in seconds, and 0
+    /// means no expiry.
+    ///
+    /// On renewal, pass `None` for `public_key` or `ttl` to keep the existing key or expiry.
     pub(crate) async fn add_client(
         &self,
         name: &str,
@@ -57,11 +58,8 @@ impl Service {
                 cas: tls.cas().iter().map(P256Key::id).collect(),
             },
             replaces: None,
-            // Send `terms`, which carries the client's expiry, if the cluster supports it
-            // (`has_key_details`). A cluster below version 5 refuses a change that has `terms`.
-            //
-            // If an expiry was requested, send `terms` in any case. A refusal is better than
-            // enrolling a client that never expires.
+            // A cluster below version 5 refuses `terms`, so omit them there unless they carry an
+            // expiry. A refusal is better than silently enrolling a client that never expires.
             terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
                 time,
                 expiry,
@@ -84,12 +82,7 @@ impl Service {
         Ok(self.registrar()?.tls.export_cas()?)
     }
 
-    /// Updates a client's enrolment from the certificate that the client presents:
-    ///
-    /// - Records which CAs the client has received, in case a restore from backup lost that
-    ///   information.
-    /// - Records that a renewed certificate has reached the client.
-    /// - Stores the client's public key, if it is missing.
+    /// Updates a client's enrolment from the certificate that the client presents.
     pub(crate) async fn record_certificate(
         &self,
         key: KeyId,
@@ -105,6 +98,8 @@ impl Service {
             return Ok(());
         };
 
+        // Record which CAs the client has received, in case a restore from backup lost that
+        // information.
         let endorsers = self.registrar()?.tls.find_endorsers(certificate, key);
         if !endorsers.is_subset(&host.enrolment.cas) {
             self.admit_update(Some(key))?;
@@ -112,6 +107,7 @@ impl Service {
                 .await?;
         }
 
+        // Store a missing public key, and note that a renewed certificate has reached the client.
         let is_recorded =
             host.details.public_key.is_some() && endorsers.is_disjoint(&host.details.undelivered);
         if !is_recorded && self.has_key_details() {

@@ -91,8 +91,10 @@ impl Service {
         Ok(response)
     }
 
-    /// Begins or ends a drain. If `reports` is given, the drain records which services the host
-    /// runs. Those services then count as down when other hosts request a turn.
+    /// Begins or ends a drain of `host`.
+    ///
+    /// If `reports` is given, the drain records which services the host runs, so that they count as
+    /// down when another host asks for its turn in a rollout.
     pub(crate) async fn drain(
         &self,
         host: String,
@@ -173,16 +175,15 @@ impl Service {
     }
 
     /// Lists the services that `host` last reported, for inclusion in a drain or similar request.
-    ///
-    /// Returns an empty list from cluster version 6 on (`has_coordinator`). The request then needs
-    /// no list, because the rollout coordinator itself reads the host's report and checks the
-    /// host's permissions.
+    /// The list is empty if the cluster has a rollout coordinator (from cluster version 6 on).
     pub(super) fn list_reported_services(
         &self,
         reports: &Reports,
         host: &str,
         with_stopped: bool,
     ) -> Vec<String> {
+        // The coordinator needs no list. It reads the host's report and checks the host's
+        // permissions itself.
         if self.applied().store.has_coordinator() {
             return Vec::new();
         }

@@ -58,15 +58,8 @@ impl Service {
         Ok(())
     }
 
-    /// Periodically removes stale rollout and drain records while this member is the leader.
-    /// Returns immediately if managed TLS is off.
-    ///
-    /// Two kinds of record are stale:
-    ///
-    /// - Records of revoked hosts. They are left behind if the revocation was interrupted, raced
-    ///   with the host's last request, or was made by oxetcd 0.2.0.
-    /// - Records of enrolled clients. Clients take no turns, but oxetcd 0.2.0 registered them in
-    ///   rollouts.
+    /// Periodically removes the rollout and drain records of revoked hosts and of clients, while
+    /// this member is the leader. Returns immediately if managed TLS is off.
     pub(crate) async fn keep_evicting(self: Arc<Self>) {
         let mut failures = RepeatFilter::default();
         while self.registrar.is_some() {
@@ -107,8 +100,11 @@ impl Service {
 
             for (host, _) in hooks {
                 if is_revoked(&store, host) {
+                    // Records outlive a revocation if it was interrupted, raced with the host's
+                    // last request, or was made by oxetcd 0.2.0.
                     revoked.insert(host.clone());
                 } else if is_bystander(&store, host) {
+                    // This is a client, which takes no turns. oxetcd 0.2.0 registered it anyway.
                     changes.push(Change::Step {
                         group: group.clone(),
                         host: host.clone(),
@@ -133,9 +129,8 @@ impl Service {
             self.change_records(change).await?;
         }
 
-        // Free the reboot lock if a revoked worker holds it. Check only workers, because revocation
-        // applies to the name under which a host enrolled, and only workers take the lock under
-        // that name.
+        // Free the reboot lock if a revoked worker holds it. Skip other holders: they do not lock
+        // under an enrolled name, so a match with a revoked name would prove nothing.
         let is_revoked_worker = |holder: &RebootHolder| {
             holder.is_worker
                 && holder

@@ -69,9 +69,8 @@ impl Service {
         // report can be lost.
         let _ = timeout(GATHER_TIMEOUT, reports.gather()).await;
 
-        // Wait for the hooks to reach the index at which the key last changed. `query.index` may be
-        // higher, because of writes to unrelated keys. A hook's index advances only when its own
-        // keys change, so the hook might never reach `query.index`.
+        // Wait only for the index of the key's last change. Hooks might never reach `query.index`,
+        // because it also counts writes to keys that they do not watch.
         let store = self.applied().store.clone();
         let changed_at = store.find_last_change(query.api, &query.key, query.index);
 
@@ -104,17 +103,16 @@ fn find_progress(
         let mut behind = list_followers(store, &sender, &heard.report, is_behind);
         behind.retain(|follower| follower.follows(store, query.api, &query.key));
 
-        // If the history does not show when the key changed, do not wait for hooks that report
-        // being up to date. `is_behind` has then fallen back to `query.index`, which may be later
-        // than the change. A hook can apply the change without ever reaching that index.
+        // If the change's index is unknown, believe a hook that reports being up to date. The
+        // fallback, `query.index`, can be too high for the hook ever to reach.
         if changed_at.is_none() {
             behind.retain(|follower| !follower.is_idle);
         }
 
+        // Do not wait for the hooks of a host that has stopped reporting.
         if heard.is_silent() {
-            // Do not wait for the hooks of a host that has stopped reporting. But if this member
-            // was unavailable recently, it may just have missed the host's heartbeats, so mark the
-            // result as incomplete.
+            // The host might be alive, if this member was recently down and missed its heartbeats.
+            // In that case, mark the result as incomplete.
             lacks_reports |= !behind.is_empty() && !reports.can_judge_silence();
             continue;
         }
@@ -139,11 +137,8 @@ fn find_progress(
     }
 }
 
-/// Lists the hooks in `report` that match `is_wanted` and that announcers must wait for, such as a
-/// load balancer's hook.
-///
-/// A hook counts only if the report's `sender` may read the hook's keys. A failing hook on a
-/// drained host is skipped, so that draining a broken load balancer unblocks a rollout.
+/// Lists the hooks in `report` that announcers must wait for, such as a load balancer's hook.
+/// Includes only hooks that match `is_wanted`, and whose keys `sender` has permission to read.
 pub(super) fn list_followers(
     store: &Store,
     sender: &Principal,

@@ -76,9 +76,10 @@ impl Service {
             .await
     }
 
-    /// Fails unless this member reaches every peer over verified TLS or loopback. Called before
-    /// serving hook definitions to hosts, because an attacker on an unprotected link could inject a
-    /// definition into the Raft log.
+    /// Fails unless this member reaches every peer over verified TLS or loopback.
+    ///
+    /// Call this before serving hook definitions to hosts. An attacker on an unprotected link could
+    /// inject a definition into the Raft log.
     pub(crate) fn check_peers(&self, own_name: &str, tls: &Connector) -> Result<(), ChangeRefusal> {
         let store = self.applied().store.clone();
 
@@ -124,11 +125,10 @@ impl Service {
         let command = Arc::new(command);
 
         for attempt in 0..=ATTEMPTS_MAX {
-            // Look for the result of an earlier attempt, which the store saves when it applies the
-            // command. If there is none, validate the command before proposing it, to keep a
-            // refused command out of the Raft log.
+            // If an earlier attempt has succeeded, the store has its result.
             let command = Arc::clone(&command);
             let trial = self.search(move |store| match store.find_order_result(command.token) {
+                // Validate before proposing, to keep a refused command out of the Raft log.
                 None => store.check_order(&command).map(|()| None),
                 done => Ok(done),
             });

@@ -75,11 +75,10 @@ pub(super) struct Registrar {
 
 #[derive(Default)]
 struct Activity {
-    /// The time of each host's last check-in, indexed by the ID of the host's TLS key. Includes
-    /// check-ins that other members have relayed.
+    /// When each host last checked in, directly or through another member. Indexed by the ID of the
+    /// host's TLS key.
     ///
-    /// If a host has no known check-in, `is_silent` inserts the current time, and measures the
-    /// host's silence from then.
+    /// For a host that has not checked in, this is when `is_silent` first asked about it.
     heard: BTreeMap<KeyId, Instant>,
     /// The time at which each rate limiter's token bucket will be full again. Each enrolled host
     /// has its own bucket, indexed by the ID of its TLS key. New enrolments share the bucket at
@@ -253,8 +252,9 @@ impl Service {
     }
 
     /// Waits until a connected host loses its access, so that the caller can close the connection.
-    /// `is_admitted` tests whether the host still has access. It is called again whenever any host
-    /// loses its rights or the peer secrets change.
+    ///
+    /// `is_admitted` must return whether the host still has access. It is called again whenever
+    /// [`Service::follow_withdrawals`] detects that any host may have lost access.
     pub(crate) async fn wait_for_withdrawal(&self, is_admitted: impl Fn(&Self) -> bool) {
         let Ok(registrar) = self.registrar() else {
             return;
@@ -385,9 +385,9 @@ impl Service {
                 return self.enrol(application).await.map(|()| None);
             }
             Err(error) => {
-                // A member with managed TLS refuses all enrolled hosts while access control is
-                // disabled (`Unprotected`). Record that this host is alive despite the refusal,
-                // because a host that seems to be gone could lose its name to another host.
+                // `Unprotected` means that access control is off, so every enrolled host is
+                // refused. Still record that this host is alive, or another host could take over
+                // its name.
                 if matches!(error, HostError::Unprotected) {
                     self.registrar()?.note_check_in(*key);
                 }
@@ -437,15 +437,14 @@ impl Service {
     }
 
     /// Finds the stored enrolment of the host that sent `application`.
-    ///
-    /// An enrolment lists the CAs that the host has received. All of them may be obsolete, for
-    /// example after restoring a backup from before a secret rotation. The host must then present
-    /// an endorsement: a member's confirmation that the host has received a current CA.
     fn find_applicant(&self, application: &Application) -> Result<(String, Enrolment), HostError> {
         let key = application.key;
         let tls = &self.registrar()?.tls;
 
         let found = self.find_host(key);
+        // The enrolment may list only obsolete CAs, for example after restoring a backup from
+        // before a secret rotation. Still accept the host if it can prove that a member has given
+        // it a current CA. Its endorsements are that proof.
         if let Err(HostError::LacksCa(_)) = found
             && let Ok((name, known)) = self.hosts().find(key)
         {
@@ -457,11 +456,10 @@ impl Service {
         found
     }
 
-    /// Returns one *endorsement* per peer secret: a MAC of the host's TLS key ID, keyed with that
-    /// secret.
+    /// Returns *endorsements*, with which a host can later prove that it was given the current CAs.
+    /// The host needs them if its enrolment lists only obsolete CAs, for example after a restore.
     ///
-    /// An endorsement proves that the host was given the secret's CA. The host needs this proof if
-    /// its record in the cluster lists only obsolete CAs, for example after a restore from backup.
+    /// There is one endorsement per peer secret: a MAC of `key`, computed with that secret.
     pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {
         self.registrar()
             .map(|registrar| registrar.tls.endorse(key))

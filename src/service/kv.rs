@@ -45,17 +45,10 @@ impl Service {
         })
     }
 
-    /// Commits a write or a transaction, and redacts the parts of the result that `caller` may not
-    /// read. If the change history tracks the command's key, calls `author` and records the author
-    /// in the Raft log entry.
+    /// Commits a write or a transaction, and redacts the parts of the result that `caller` is not
+    /// allowed to read.
     ///
-    /// Authorizes and proposes the command again if the store refuses the entry as outdated. That
-    /// happens in two cases:
-    ///
-    /// - The access rules have changed since the proposal. The entry carries a hash of the rules to
-    ///   detect this.
-    /// - The history has started tracking the key since the proposal, so the entry lacks a required
-    ///   author.
+    /// Calls `author` only if the change history tracks the command's key.
     pub(crate) async fn write(
         &self,
         caller: &Principal,
@@ -75,10 +68,10 @@ impl Service {
             };
             let Some((check, redaction)) = permit else {
                 let rules = self.applied().store.access_hash();
-                // If the access rules have changed since the previous attempt, return
-                // `RulesChanged` instead of `Denied`, so that the client resends the request. Its
-                // credentials may be valid but unchecked, if the old rules allowed anonymous
-                // writes.
+                // If the access rules changed since the last attempt, the denial could be wrong:
+                // under rules that allowed anonymous writes, the credentials were not checked.
+                // Return that attempt's `RulesChanged` error, so that the client resends the
+                // request.
                 let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };
@@ -107,6 +100,8 @@ impl Service {
                         clock: self.clock(),
                     });
                 }
+                // The entry became outdated in flight: the access rules changed, or the history
+                // began to track the key and now needs an author. Authorize and propose it again.
                 Err(error) if error.code == Code::RulesChanged && attempt < ATTEMPTS_MAX => {
                     attempt += 1;
                     outdated = Some((check.rules, error));

@@ -15,9 +15,8 @@ use crate::util::tick::wait_for_tick;
 /// their TLS keys.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The periods, in seconds, for recording when a client or a worker last used its TLS key. The
-/// stored time is updated at most once per period. Periods begin at the same time for all hosts, so
-/// that their updates can share one log entry.
+/// The precision, in seconds, of the stored time at which a client or a worker last used its TLS
+/// key. That time is updated at most once per period.
 const CLIENT_PERIOD: u64 = 60;
 const WORKER_PERIOD: u64 = 3600;
 
@@ -62,6 +61,8 @@ impl Uses {
             } else {
                 CLIENT_PERIOD
             };
+            // Start periods at the same time for all hosts, so that their updates can share one log
+            // entry.
             let is_in_new_period = host
                 .details
                 .last_used

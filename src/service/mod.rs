@@ -133,9 +133,9 @@ impl Clock {
         let now = applied.now();
         let mut zero = applied.store.wall_clock_zero();
         if zero == WallTime::default() {
-            // Converting TTL deadlines to dates needs `zero`, the wall time at which the cluster's
-            // clock read zero. After a migration, the store lacks that time until the leader has
-            // seen a key with a TTL. Estimate it from this host's wall clock meanwhile.
+            // Estimate the wall time at which the cluster's clock read zero, so that TTL deadlines
+            // can be shown as dates. A migrated store lacks that time until the leader has seen a
+            // key with a TTL.
             let wall = crate::consensus::wall_clock().as_nanos();
             zero = WallTime::from_nanos(wall.saturating_sub(now.as_nanos()));
         }

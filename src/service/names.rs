@@ -12,24 +12,23 @@ use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, Rollou
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The cap on `required_silence` in `fence_copies`, for requests that take no service down.
+/// The cap on how long a daemon must be silent before it is presumed to have exited. Another daemon
+/// with the same host name may then use its rollout turn.
 ///
-/// A rollout request can come from one daemon while another daemon with the same host name holds
-/// the turn. The sender may be the restarted holder, or a clone. To rule out a clone, the holder
-/// must normally have been silent for the sender's whole uptime. Without the cap, one late message
-/// from the holder could block the sender indefinitely.
+/// The cap applies only to requests that take no service down.
 const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
-/// The margin for clock skew and delays when `predates_turn` checks whether a daemon started before
-/// a rollout turn was granted. The daemon's uptime must exceed the turn's age by more than this.
+/// The allowance for clock skew and delays when comparing a daemon's start time with the time at
+/// which a rollout turn was granted.
 const GRANT_TIME_TOLERANCE: Duration = Duration::from_secs(10);
 
 /// The identity of the host that sent a request.
 pub(crate) struct OwnHost {
     pub(crate) name: String,
-    /// The daemon process that sent the request, used to tell apart hosts that were cloned from one
-    /// disk. `None` if the sender is a client or runs oxetcd 0.2.0. Also `None` for a member,
-    /// because a cloned member is detected separately (see `Core::is_copy`).
+    /// The daemon process that sent the request. It tells apart hosts cloned from one disk.
+    ///
+    /// `None` if the sender is a client, runs oxetcd 0.2.0, or is a member. Cloned members are
+    /// detected by `Core::is_copy` instead.
     pub(crate) instance: Option<Instance>,
 }
 
@@ -68,11 +67,8 @@ impl Service {
     }
 }
 
-/// Blocks a rollout request if another daemon with the same host name, such as a clone, may hold
-/// the turn. Returns the verdict for a blocked request, or `None` if the request may proceed.
-///
-/// The other daemon may get the turn right after this check. That race is harmless: granting the
-/// turn changes the host's record, so this request is then rejected as outdated.
+/// Blocks a rollout request if another daemon with the same host name, such as a clone, might hold
+/// the turn. Returns the verdict for a blocked request, or `None` to let it proceed.
 pub(super) async fn fence_copies(
     store: &Store,
     reports: &Reports,
@@ -107,37 +103,40 @@ pub(super) async fn fence_copies(
 
     let is_other = |holder: &u64| host.instance.is_none_or(|sender| sender.id != *holder);
     let Some(holder) = hook.and_then(|hook| hook.holder).filter(is_other) else {
+        // No other daemon is known to hold the turn. If one gets it right after this check, the
+        // host's record changes, and this request is rejected as outdated.
         return Ok(None);
     };
 
+    // Another daemon with the sender's host name holds the turn. Choose how long that daemon must
+    // be silent before it is presumed to have exited.
     let uptime = host.instance.map_or(Duration::ZERO, |sender| sender.uptime);
     let required_silence = match condition {
-        // The turn belongs to `holder`, another daemon with the sender's host name. Choose how long
-        // `holder` must be silent before it is presumed to have exited.
-        //
-        // Require the shortest silence if the sender has an unfinished change on disk. The sender
-        // is then most likely the same host after a daemon restart, not a clone.
+        // A sender with an unfinished change on disk is most likely `holder` after a restart, so
+        // require the shortest silence.
         Some(Condition::Unfinished) => Duration::ZERO,
+        // If the sender is `holder` after a restart, `holder` has been silent since the sender
+        // started.
         Some(Condition::Working) => uptime,
+        // These requests take no service down, so cap the wait. Otherwise one late message from
+        // `holder` could block the sender indefinitely.
         Some(Condition::New) | None => uptime.min(HARMLESS_WAIT_MAX),
     };
 
-    // The turn is held by `holder`, another daemon with the sender's host name. Make the sender
-    // wait in either of two cases:
+    // Make the sender wait while the daemon that holds the turn might be alive.
     //
-    // - `holder` may still be alive.
-    // - The sender is known to be on a different machine (`is_working_copy`). The hook's command
-    //   may then still be running on the machine of `holder`, even if that daemon has exited.
+    // A known clone (`is_working_copy`) waits even after that daemon has exited, because the hook's
+    // command might still be running on the other machine.
     if is_working_copy || !reports.has_ended(name, holder, required_silence).await {
         return Ok(Some(wait_for_namesake(name, &request.step)));
     }
 
-    // The daemon that held the turn has exited, so the sender is normally the same host with a
-    // restarted daemon. But if cloned machines may share this host name, the sender could be a
-    // clone. In that case, accept only a request that continues or ends the change in progress.
+    // The daemon that held the turn has exited. Check whether the sender could be a clone, rather
+    // than the same daemon after a restart.
     let has_copies = reports
         .had_copy(name, holder)
         .unwrap_or_else(|| reports.is_contested(name) || predates_turn(store, group, name, uptime));
+    // Allow a possible clone only to continue or end a change that it has already begun.
     if has_copies && !comes_from_turn(request) {
         return Err(Refusal::Copied(name.clone()));
     }
@@ -170,12 +169,11 @@ fn comes_from_turn(request: &Request) -> bool {
     }
 }
 
-/// Returns whether a daemon with this `uptime` was already running when another daemon with the
-/// same host name got its rollout turn. If so, the host was probably cloned rather than restarted.
-///
-/// Reads the turn's start time from the store, because host reports are lost if all members
-/// restart.
+/// Returns whether a daemon with this `uptime` was already running when host `name` got its rollout
+/// turn. If a different daemon got that turn, the two ran at once, which suggests a cloned host.
 fn predates_turn(store: &Store, group: &Group, name: &str, uptime: Duration) -> bool {
+    // Read the turn's start time from the store, because host reports are lost if all members
+    // restart.
     let table = store.records().table();
     let Some(participant) = table.and_then(|table| table.state().participant(name, group)) else {
         return false;

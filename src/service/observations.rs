@@ -61,10 +61,6 @@ pub(super) fn observe_fleet(store: &Store, reports: &Reports) -> ObservedFleet {
 }
 
 /// Collects the state hooks from all host reports.
-///
-/// Marks a hook as untrusted if the sender of its report is not authenticated, or may not read the
-/// hook's keys. An untrusted hook's failure is shown to clients that wait for a change, but never
-/// triggers an automatic undo.
 pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
     let mut observed = HookReports {
         is_incomplete: reports.may_lack_hosts(store),
@@ -82,6 +78,8 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
                 hook: item.name.clone(),
             };
 
+            // Trust only an authenticated sender with read access to the hook's keys. An untrusted
+            // hook's failure is shown to waiting clients, but never triggers an automatic undo.
             let is_trusted = sender.as_ref().is_some_and(|sender| {
                 scope
                     .keys
@@ -108,7 +106,7 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
                 });
 
         let host = ReportedHooks {
-            // Trust a host's silence only if this member has been available for long enough. A
+            // Count a host as silent only if this member has been available for long enough. A
             // member that was down recently may simply have missed the host's heartbeats.
             is_silent: heard.is_silent() && reports.can_judge_silence(),
             hooks: hooks.collect(),

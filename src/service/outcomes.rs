@@ -122,9 +122,8 @@ impl Survey<'_> {
             };
             hide_redundant_loads(&mut progress.hooks);
 
-            // `scopes` lists the keys that hooks watch now, so it omits any hook that this change
-            // has removed. Add the keys of those hooks. Without them, the change would be reported
-            // as writing keys that no hook watches.
+            // If this change has removed a hook, still count that hook's keys as watched. Otherwise
+            // the change would be reported as writing keys that no hook watches.
             let removed = progress.hooks.iter().filter(|hook| {
                 self.fleet
                     .find(&hook.group, &hook.host)
@@ -231,9 +230,8 @@ impl Survey<'_> {
         scopes
     }
 
-    /// Lists the selected hooks whose progress cannot be checked: hooks without `rollout`, on hosts
-    /// that run a release older than 0.4.0. The list includes event hooks, because those hosts do
-    /// not report whether a hook is an event hook or a state hook.
+    /// Lists the selected hooks whose progress cannot be checked. These are the hooks without
+    /// `rollout` on hosts that run a release older than 0.4.0.
     fn list_unchecked(&self, is_selected: impl Fn(&KeyScope) -> bool) -> Vec<HookResult> {
         let mut unchecked = Vec::new();
 
@@ -248,6 +246,8 @@ impl Survey<'_> {
                 continue;
             }
 
+            // Event hooks are listed too, because an old host's report does not distinguish them
+            // from state hooks.
             for item in &report.items.hooks {
                 let label = item.key_or_name();
                 let (api, key) = label
@@ -321,9 +321,10 @@ fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
     results.into_values().collect()
 }
 
-/// Removes results that would list the same hook twice. A hook that is defined in a key can have
-/// two results per host: one for loading its definition (`hooks-from`), and one for running it. If
-/// both exist and loading has succeeded, only the result for running is kept.
+/// Removes results that would list the same hook twice for a host.
+///
+/// A hook that is defined in a key can have one result for loading its definition (`hooks-from`),
+/// and one for running it. A successful load is hidden if there is also a run.
 fn hide_redundant_loads(results: &mut Vec<HookResult>) {
     let hooks: BTreeSet<(String, String)> = results
         .iter()

@@ -129,8 +129,8 @@ async fn add_output(
         return;
     }
 
-    // Withhold the output unless the caller may read all of the hook's keys. If the caller may not,
-    // an earlier permission check has cleared `halt.state`, the digest of those keys.
+    // Withhold the output unless the caller has read access to all of the hook's keys. An earlier
+    // permission check clears `halt.state` if that access is missing.
     if halt.state.is_empty() {
         halt.is_output_withheld = true;
         return;
@@ -156,9 +156,8 @@ async fn add_output(
 /// Returns the output of a hook's failed step, followed by the lines from the systemd journal.
 /// Returns `None` if both are empty.
 fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
-    // The systemd journal is meant only for root, unless the hook sets `show-output: readers`. With
-    // access control on, the calling code enforces that. With access control off, everyone counts
-    // as root, so require the setting.
+    // Without access control, every caller passes the check for root. The systemd journal would
+    // then be public, so show it only if the hook opts in with `show-output: readers`.
     let shows_journal = store.access().enabled || output.is_for_readers;
     let journal = if shows_journal || output.journal.is_empty() {
         &output.journal
@@ -190,9 +189,8 @@ fn find_reported(
     let hook = hooks.find(|hook| hook.name == group.hook)?;
     let mut output = hook.failure.as_ref()?.output.clone();
 
-    // `is_for_readers` shows the output to anyone who may read the hook's keys, instead of only to
-    // root. The list of those keys comes from the host's failure report, which a local user could
-    // forge. So keep the flag only if that report was authenticated (`is_proven`).
+    // Restrict the output to root if the halt came from an unauthenticated request. Other users get
+    // access by being able to read the hook's keys, and a forged request could name any keys.
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

@@ -23,8 +23,8 @@ struct Lock {
 }
 
 impl Service {
-    /// Lists the reboot lock's holders from the local store. `view` supplies the host names of
-    /// holders that use locksmith (CoreOS's reboot manager), which records only a machine id.
+    /// Lists the reboot lock's holders from the local store. If a holder has recorded only its
+    /// machine ID, looks up its host name in `view`.
     pub(crate) fn list_reboot_holders(&self, view: &View) -> Vec<RebootHolder> {
         let store = self.applied().store.clone();
         let holders = read_locks(&store).flat_map(|lock| lock.holders);
@@ -115,11 +115,10 @@ impl Lock {
             ttl: None,
         }];
 
-        // Also delete the holder's `Note`, the key that stores its host name. The key's path
-        // contains the holder's machine id, and anyone with write access to the lock can forge that
-        // id. Check that the normalized path still ends in the id, so that an id with `../` cannot
-        // delete another key.
+        // Also delete the holder's `Note`, the key that stores its host name.
         let note = Path::parse(&Note::key(&holder.machine_id)).ok();
+        // Ignore a machine ID such as `../x`, which would delete another key. Anyone with write
+        // access to the lock can forge an ID.
         let note = note.filter(|path| path.name() == holder.machine_id);
         if let Some(path) = note
             && holder.host.is_some()
@@ -149,13 +148,12 @@ pub(super) fn holds_reboot_lock(store: &Store, host: &str) -> bool {
 }
 
 /// Reads the reboot lock of every group, in the order in which to release them.
-///
-/// The default group comes last, because releasing its lock also deletes the holder's `Note`. Locks
-/// list only machine IDs, so that note is needed to find the host by name in the other locks.
 fn read_locks(store: &Store) -> impl Iterator<Item = Lock> {
     let directory = store.peek(&format!("{DIRECTORY}/groups"));
     let groups = directory.map(|found| found.with_hidden(true).listing(false, store.clock()).nodes);
     let names = (groups.into_iter().flatten()).map(|group| Some(group.node.path.name().to_owned()));
+    // Put the default lock (`None`) last. Releasing it deletes the key that maps the holder's
+    // machine ID to its host name, and the other locks need that key to find the host.
     names
         .chain([None])
         .filter_map(|group| Lock::read(store, group))

@@ -36,11 +36,10 @@ impl Service {
         Ok(list_visible(&self.read_latest().await?, caller, &[]))
     }
 
-    /// Lists the rollouts and drains that the caller may see. A rollout is visible if the caller
-    /// may read one of its keys, or may read an entry of `query.prefixes` that overlaps its keys.
+    /// Lists the rollouts and drains that the caller is allowed to see (see `list_visible`).
     ///
-    /// For each visible rollout in `query.probe`, first asks the hosts to confirm that they are up
-    /// to date. Does not wait for their confirmations.
+    /// Also asks the hosts of each visible rollout in `query.probe` to confirm that they are up to
+    /// date. Does not wait for their confirmations.
     pub(crate) async fn query_records(
         &self,
         caller: &Principal,
@@ -93,9 +92,8 @@ impl Service {
         Ok(host_drains)
     }
 
-    /// Waits for this member to catch up with the leader, if the client has seen a newer revision
-    /// (`after`) of the rollout and drain records than this member has. Without such a lag, returns
-    /// at once and needs no quorum.
+    /// Catches up with the leader if this member's rollout and drain records are older than
+    /// revision `after`. Needs a quorum only in that case.
     ///
     /// Call this before [`Service::wait_for_drains`], so that a lagging member does not return
     /// stale records.
@@ -106,24 +104,21 @@ impl Service {
         Ok(self.applied().store.check_records()?)
     }
 
-    /// Serves a long poll for drains: waits until the drain state of any host has changed, then
-    /// returns the rollout and drain records of `host`. `after` is the last revision of those
-    /// records that the caller has seen.
+    /// Waits until any host's drain has changed since revision `after`, for at most `limit`. Then
+    /// returns the rollout and drain records of `host`.
     ///
-    /// Waits for at most `limit`. Returns early if this member has no leader, because the member
-    /// could then miss a change.
+    /// Returns early if this member has no leader, because it could then miss a change.
     pub(crate) async fn wait_for_drains(
         &self,
         host: &str,
         after: u64,
         limit: Duration,
     ) -> OwnRecords {
-        // Stop waiting when a drain has changed or there is no leader. Also stop if `after` exceeds
-        // the current revision of the rollout and drain records, as it can after a restore from a
-        // backup.
         let has_ended = || {
             let applied = self.applied();
             let records = applied.store.records();
+            // If `after` is below this range, a drain has changed. It can be above the range after
+            // a restore from a backup, which must end the wait too.
             let unchanged_revisions = records.drain_revision().max(1)..=records.revision();
             !unchanged_revisions.contains(&after) || applied.raft_status.leader.is_none()
         };
@@ -187,6 +182,8 @@ impl Service {
                 Api::V3 => store.keyspace().revision().unsigned_abs(),
             });
 
+            // Refuse the request if the hook might have missed keys for lack of read permission. A
+            // failure report is exempt.
             let gap = view.gap.take();
             if !is_failure && let Some(gap) = gap {
                 let is_fully_readable = |key: &str| {
@@ -196,10 +193,8 @@ impl Service {
                 };
                 for key in keys.iter().filter(|key| !is_fully_readable(key)) {
                     check_gap(&store, group.api, key, gap)?;
-                    // `check_gap` refuses the request if the hook may have missed keys for lack of
-                    // read permission. A hook that watches several keys reports only one `gap` for
-                    // all of them, so it is unknown what is unreadable here. Check both `key`
-                    // itself and the keys below it.
+                    // A hook with several keys reports one `gap` for all of them, so `gap` might
+                    // describe another key. Check both `key` itself and its descendants.
                     if keys.len() > 1 {
                         check_gap(&store, group.api, key, Gap::Key)?;
                         check_gap(&store, group.api, key, Gap::Below)?;
@@ -253,9 +248,8 @@ impl Service {
         Ok(response)
     }
 
-    /// Adds the queue status of a hook or reboot to `response`. During a halt, the status includes
-    /// the last good version of the keys, but only if the caller may read all of the hook's keys
-    /// (`reads_all`).
+    /// Adds the queue status of a hook or reboot to `response`. `reads_all` says whether the caller
+    /// is allowed to read all of the hook's keys.
     pub(super) fn add_queue_status(
         &self,
         response: &mut Response,
@@ -269,15 +263,15 @@ impl Service {
             .to_queue(&|below| store.list_announced(below))
             .queue_status(host, group);
 
-        // Derive `queue_status.place` from a `Wait` verdict, so that the two agree even if the
-        // queue has moved since the verdict was decided. An outdated `place` is harmless, because
-        // the host's next long poll corrects it at once.
+        // Make the reported place in the queue agree with the verdict, even if the queue has moved
+        // since. The host's next long poll corrects an outdated place at once.
         if let Verdict::Wait(obstacle) = &response.verdict
             && !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
         {
             queue_status.place = QueuePlace::behind(obstacle);
         }
 
+        // During a halt, tell the hook which version of its keys last worked.
         if queue_status.place == QueuePlace::Halted && reads_all {
             let good = group.and_then(|group| records.find_last_good(group, host));
             queue_status.last_good = good.map(|view| View {
@@ -367,9 +361,11 @@ impl Service {
             .await
     }
 
-    /// Commits a rollout or drain change directly to the Raft log, which works only below cluster
-    /// version 6. Returns `None` if the cluster has reached version 6, even during this write. The
-    /// caller must then send the change to the leader's coordinator.
+    /// Commits a rollout or drain change directly to the Raft log, as is done below cluster version
+    /// 6.
+    ///
+    /// Returns `None` from version 6 on. The caller must then send the change to the leader's
+    /// coordinator.
     async fn commit_legacy_change(
         &self,
         change: &Change,
@@ -392,6 +388,7 @@ impl Service {
         let written = self.handle.write_encoded(encode_record_change(change));
         let verdict = match written.await?.result {
             Ok(_) => Verdict::Accepted,
+            // The cluster has reached version 6 during this write.
             Err(_) if self.applied().store.has_coordinator() => return Ok(None),
             // The change was refused although the dry run (`try_record_change`) accepted it. Report
             // `Outdated`, so that the caller retries. The next dry run then returns the reason for

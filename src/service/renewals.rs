@@ -17,12 +17,11 @@ impl Service {
         self.applied().store.version() >= ClusterVersion::V6
     }
 
-    /// Renews the TTL or lease of each announced key in `renewals`. Skips a key if it no longer has
-    /// the expected index, or if the caller lacks permission. Skips all v2 keys if the v2 API is
-    /// disabled for this request (`hides_v2`).
+    /// Renews the TTL or lease of each announced key in `renewals`. Skips a key that no longer has
+    /// the expected index, or for which the caller lacks permission. Skips all v2 keys if the v2
+    /// API is disabled for this request (`hides_v2`).
     ///
-    /// The results do not say why a key was skipped. The key's announcer learns the reason when it
-    /// retries the renewal in a request of its own.
+    /// The results give no reason for a skipped key. Its announcer finds out by retrying it alone.
     ///
     /// # Errors
     ///
@@ -55,9 +54,8 @@ impl Service {
             let encoded = codec::encode_key_renewals(&command);
             let written = self.handle.write_encoded(encoded).await?;
 
-            // If the store rejected the command, leave `indices` unchanged, so that no key is
-            // reported as renewed. This happens only if the access rules changed after the renewals
-            // were authorized.
+            // The store rejects the whole command if the access rules have changed since the check
+            // above. In that case, report no key as renewed.
             if let Ok(Outcome::Transaction(outcome)) = &written.result {
                 let results = command.renewals.iter().zip(&outcome.results);
                 for (position, (renewal, event)) in positions.into_iter().zip(results) {

@@ -17,11 +17,8 @@ use crate::membership::reports::Reports;
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// The maximum wait for a rebooting host's services to come back, counted from when the host no
-/// longer holds the reboot lock. After this time, the host counts as back in service anyway.
-///
-/// The lock can be released before the services are back, for example by an operator or when the
-/// reboot is cancelled.
+/// The maximum wait for a host's services to come back after its reboot lock was released early,
+/// for example by an operator. After this time, the host counts as back in service anyway.
 const UNLOCKED_WAIT_MAX: Duration = Duration::from_secs(15);
 
 impl Service {

@@ -84,9 +84,10 @@ pub(super) fn authorize_write(
         return None;
     };
 
-    // Redact the result unless the caller may read the key itself. Even for a directory, permission
-    // to read the keys below it is not enough: the directory may be replaced by a value before the
-    // command is applied, and the result would reveal that value.
+    // Redact the result unless the caller may read `path` itself.
+    //
+    // Read access to a directory's contents is not enough. A concurrent write could replace the
+    // directory with a value, which the result would then reveal.
     let redaction = if rules.allows(caller, Need::Read, path.text()) {
         Redaction::None
     } else if matches!(command, Command::Refresh { .. }) {
@@ -130,11 +131,7 @@ fn may_transact(rules: &Rules, caller: Subject<'_>, transaction: &Transaction) -
 }
 
 /// Returns the permission that a single-key command needs, and a condition to recheck when the
-/// command is applied.
-///
-/// The permission can depend on whether the key is a directory, and a concurrent write may change
-/// that. For example, write permission for a key is enough to set its TTL only while the key is not
-/// a directory.
+/// command is applied. Returns `None` for other commands.
 fn needed(command: &Command, is_directory: bool) -> Option<(Need, Absent)> {
     Some(match command {
         // To set a TTL on a directory, require write access to its whole subtree, because the
@@ -143,6 +140,8 @@ fn needed(command: &Command, is_directory: bool) -> Option<(Need, Absent)> {
             if is_directory {
                 (Need::WriteBelow, Absent::Nothing)
             } else {
+                // A concurrent write may turn the key into a directory. The command must then fail,
+                // because `Need::Write` is no longer enough.
                 (Need::Write, Absent::Directory)
             }
         }

@@ -13,11 +13,8 @@ use crate::fleet::report::table::HeardReport;
 use crate::fleet::rollout::{Gap, Group, ListedRollout, Obstacle, Overview, Refusal, StepTrust};
 use crate::store::{Path, Store};
 
-/// Lists the rollouts that the caller may see. A rollout is visible in either of these cases:
-///
-/// - The caller may read one of the rollout's keys.
-/// - The caller has asked about a prefix (in `prefixes`) that it may read, and one of the rollout's
-///   keys is at, above or below that prefix.
+/// Lists the rollouts that the caller may see. `prefixes` are the key prefixes that the caller has
+/// asked about.
 pub(super) fn list_visible(
     store: &Store,
     caller: &Principal,
@@ -30,6 +27,8 @@ pub(super) fn list_visible(
             .iter()
             .filter(|(api, key)| may_read_below(store, caller, *api, key)),
     );
+    // Keep a rollout if the caller may read one of its keys, or if its keys overlap a prefix in
+    // `readable`.
     overview.rollouts.retain(|rollout| {
         rollout
             .keys
@@ -70,9 +69,8 @@ pub(super) fn list_visible(
     overview
 }
 
-/// Redacts each service instance key in `texts` if the caller may not read that key. Hides the
-/// key's last segment, which may be a network address. Service and host names stay visible to
-/// anyone who can see the rollout.
+/// Masks the keys of service instances in `texts`, unless the caller may read them. Such a key can
+/// reveal an address, so `/services/web/10.0.0.1` becomes `/services/web/*`.
 pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&mut String>) {
     texts.retain(|text| text.contains('/'));
 
@@ -91,6 +89,7 @@ pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&
         let key = format!("/{key}");
         let (directory, name) = key.rsplit_once('/').unwrap_or_default();
         let is_readable = |api| may_use_key(store, caller, Permission::Read, api, &key);
+        // A key that ends in the host's name needs no mask, because the rollout shows host names.
         if name == host || is_readable(Api::V2) || is_readable(Api::V3) {
             continue;
         }
@@ -233,20 +232,16 @@ pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Prin
     let report = &heard.report;
     let is_open = !store.access().enabled;
 
-    // Trust a report with the role `Member`, because only members can submit one. Do so even if the
-    // sender has since been removed from the cluster. If its report were ignored, the cluster would
-    // not notice when the host goes silent.
+    // Trust the role `Member`, because only a member can submit such a report. This includes a
+    // member that has since been removed, so that the cluster still notices if it goes silent.
     if report.role == Role::Member {
         return Some(Principal::Root);
     }
 
     if let Some(host) = store.hosts().get(&report.name) {
-        // If access control is on, reject an unauthenticated report under an enrolled host's name.
-        // An enrolled host authenticates its reports, so this report must predate the enrolment.
-        //
-        // Treat `is_proven == None` as authenticated. It means that a member of an older release
-        // relayed the report. Those members authenticate enrolled hosts, but do not record the
-        // result.
+        // With access control on, reject an unauthenticated report, which must predate the host's
+        // enrolment. Accept `is_proven == None`: members of older releases authenticate the host,
+        // but do not set this field.
         let is_own = is_open || heard.is_proven != Some(false);
         let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
         let identity = Arc::new(host.enrolment.identity.clone());

@@ -152,11 +152,11 @@ fn may_see(store: &Store, caller: &Principal, inputs: &TemplateInputs) -> bool {
     keys.any(|key| may_follow(store, caller, inputs.api, key))
 }
 
-/// Removes the template warnings in `hosts` that could reveal key names to an unauthorized
-/// `caller`.
+/// Removes the template warnings in `hosts` that could reveal key names that `caller` is not
+/// allowed to read.
 ///
-/// A warning that mentions a watched key is kept only if `caller` may read everything that the hook
-/// watches at or below that key.
+/// For example, if the hook watches all of `/app` and `caller` can read only a part, every warning
+/// that mentions `/app` is removed.
 fn hide_unreadable_names(
     store: &Store,
     caller: &Principal,

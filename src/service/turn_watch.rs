@@ -19,26 +19,20 @@ const EVALUATION_PAUSE: Duration = Duration::from_millis(10);
 /// Polling is needed because a service announcement can unblock a host without changing any record.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The delay before a waiting host is told that its only remaining obstacle is another host ahead
-/// of it in the queue.
+/// The delay before a waiting host is told that no turn blocks it, but another host is next.
 ///
-/// That status is normally brief: one turn has ended, and the next host is about to start its own.
-/// Reporting the status at once would wake all waiting hosts after every turn.
+/// That status normally lasts only for the moment between two turns. Reporting it at once would
+/// wake all waiting hosts after every turn.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
-/// The interval at which a member checks whether to end a hook's long poll, which makes the hook
-/// resend its last rollout request.
-///
-/// The member does so if that request could now get a different response: the leader is lost, or
-/// the rollout records, the access rules or the cluster version have changed.
+/// The interval at which a member checks whether a long-polling hook should resend its last rollout
+/// request, for example because the access rules have changed.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The target interval between the rollout requests that hooks resend to one member, counted over
-/// all hooks.
+/// The delay per open long poll that spreads out the hooks' requests after a rollout has changed.
 ///
-/// When the rollout records change, the member makes each hook resend its request, by ending the
-/// hook's long poll. To spread the load, it delays this for a hook whose own record is unchanged.
-/// That hook's poll stays open for at least `STEP_SPACING` times the number of open polls.
+/// For example, with 200 open polls, a hook whose own record is unchanged stays in its poll for at
+/// least 60 s before it is prompted to resend its request.
 const STEP_SPACING: Duration = Duration::from_millis(300);
 
 /// The pending long polls with which hooks and reboots wait for their turn. The list needs no size
@@ -70,6 +64,7 @@ impl TurnWatchers {
             .iter_mut()
             .find(|watcher| watcher.is_continued_by(&host, &watch));
         if let Some(watcher) = lapsed {
+            // No status change was missed between the polls: it would have removed the watcher.
             watcher.response = Some(response);
         } else {
             watchers.push(TurnWatcher {
@@ -89,11 +84,7 @@ impl TurnWatchers {
 }
 
 impl TurnWatcher {
-    /// Returns whether this watcher's long poll has timed out, and `watch` is a repeat of that
-    /// poll. The caller then reuses this watcher.
-    ///
-    /// Reuse is safe, because a watcher is removed when its queue status changes. A watcher that
-    /// still exists has therefore missed nothing between the two polls.
+    /// Returns whether `watch` repeats this watcher's long poll, which has timed out.
     fn is_continued_by(&self, host: &str, watch: &TurnWatch) -> bool {
         self.host == host
             && self.watch.group == watch.group
@@ -132,11 +123,9 @@ impl TurnWatcher {
 
 impl Service {
     /// Serves a long poll: waits until the queue status of a hook or reboot differs from
-    /// `watch.known`, and returns the new status. If `limit` elapses first, returns `watch.known`.
+    /// `watch.known`, and returns the new status.
     ///
-    /// Also returns `watch.known` early if the hook's last rollout request might now get a
-    /// different response, for example because the access rules have changed. The early return
-    /// prompts the hook to resend that request, so an idle hook need not resend it periodically.
+    /// Returns `watch.known` if `limit` elapses, or earlier to make the hook resend its request.
     pub(crate) async fn wait_for_turn(
         &self,
         host: String,
@@ -154,14 +143,10 @@ impl Service {
         }
     }
 
-    /// Waits until a hook's last rollout request might get a different response. The caller then
-    /// ends the hook's long poll, which makes the hook resend the request. The wait ends in these
-    /// cases:
+    /// Waits until a hook should resend its last rollout request, because the response might now
+    /// differ. This saves idle hooks from resending periodically.
     ///
-    /// - This member has no leader.
-    /// - The access rules or the cluster version have changed.
-    /// - The rollout records have changed since `revision`. If the hook's own record is unchanged,
-    ///   the wait may last longer, to spread out the resent requests (see [`STEP_SPACING`]).
+    /// `revision` is the version of the rollout records that the hook last saw.
     async fn wait_for_step_inputs_to_change(
         &self,
         host: &str,
@@ -185,6 +170,8 @@ impl Service {
                 continue;
             }
 
+            // The records have changed. If this hook's own record has not, wait longer the more
+            // polls are open, to spread the load.
             let watchers = u32::try_from(self.turn_watchers.lock().len()).unwrap_or(u32::MAX);
             let is_due = started.elapsed() >= STEP_SPACING * watchers;
             if is_due || !self.is_hook_unchanged(host, group, revision) {
@@ -193,11 +180,11 @@ impl Service {
         }
     }
 
-    /// Returns whether the host's record in the rollout `group` exists, and has not changed since
-    /// version `revision` of the rollout records. Always returns false below cluster version 6,
-    /// which stores the records in an older format.
+    /// Returns whether the host has a record in the rollout `group` that is unchanged since
+    /// `revision`.
     fn is_hook_unchanged(&self, host: &str, group: Option<&Group>, revision: u64) -> bool {
         let applied = self.applied();
+        // There is no table before cluster version 6, which introduced this record format.
         let Some((table, group)) = applied.store.records().table().zip(group) else {
             return false;
         };

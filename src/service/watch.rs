@@ -207,10 +207,9 @@ impl Watch {
                 return false;
             }
 
-            // A read permission's path may contain `${host}`, which stands for the caller's host
-            // name. If that value has changed, the permission now covers different keys, so end the
-            // watch. This can happen during an upgrade, because `${host}` has no value below
-            // cluster version 5.
+            // End the watch if a read permission contains `${host}` and its value has changed,
+            // because the permission now covers different keys. This can happen on an upgrade to
+            // cluster version 5, where `${host}` first expands to the caller's host name.
             let host = store.subject(&self.caller).host;
             if host != self.host.as_deref() {
                 let paths = self.rules.permissions(&self.caller).read;

@@ -32,14 +32,11 @@ pub(super) fn to_entries(
         return Vec::new();
     };
 
-    // `required_announcements` lists the keys of the service instances that must take over traffic.
-    // The store refuses the decision if any of these keys has vanished by the time that it is
-    // applied.
-    //
-    // Leave out keys that `is_announced` cannot find even in `store`, the state on which the
-    // decision was based. They would make every attempt fail. For example, a key with invalid UTF-8
-    // is never found, because the conversion to a string has altered it.
+    // These are the keys of the service instances that must take over traffic. The store refuses
+    // the decision if one of them has vanished by the time that the entry is applied.
     let mut required_announcements = decision.required_announcements.clone();
+    // Drop the keys that the store cannot find even now, because they would make every retry fail.
+    // An example is a key with invalid UTF-8, which was altered when it was converted to a string.
     required_announcements.retain(|key| store.is_announced(key));
 
     let decisive = list_decisive_records(state, request.and_then(find_host));
@@ -65,11 +62,10 @@ pub(super) fn to_entries(
     entries
 }
 
-/// Splits an update of the rollout records into parts that fit in `bytes_max`, and gives the parts
+/// Splits an update of the rollout records into parts that fit in `bytes_max`. The parts get
 /// consecutive revisions.
 ///
-/// The records named in `decisive` must take effect together. They are therefore moved to the end
-/// of the update, so that they land in the last part.
+/// `decisive` names the records that must take effect together. They go into the last part.
 fn split(
     mut update: RecordUpdate,
     decisive: &BTreeSet<String>,

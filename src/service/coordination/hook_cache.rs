@@ -43,9 +43,8 @@ impl HookCache {
         if !is_steady || !is_unchanged {
             self.hooks = observe_hooks(store, reports);
 
-            // `self.hooks` and `heard` come from two separate reads of the host reports, and a
-            // heartbeat may have arrived in between. Skip caching if they disagree on which hosts
-            // have stopped reporting.
+            // Cache the result only if `self.hooks` and `heard` agree on which hosts are silent.
+            // They were read separately, so a heartbeat could have arrived in between.
             let is_consistent = heard.iter().all(|host| {
                 let observed = self.hooks.hosts.get(&host.report.name);
                 observed.is_some_and(|observed| observed.is_silent == host.is_silent())

@@ -124,9 +124,8 @@ impl LeaderCoordinator {
                 continue;
             }
 
-            // Run the coordinator's periodic evaluation. Log an `Unable` reply, for example about
-            // an unreadable record. Ignore an `Err`: it means a loss of quorum or leadership, which
-            // Raft already logs.
+            // Run the coordinator's periodic evaluation. Ignore an `Err`, because it is temporary,
+            // and Raft already logs a loss of quorum or leadership.
             if let Ok(FleetReply::Unable(reason)) = self.clone().decide(None).await
                 && failures.is_new(&reason)
             {
@@ -157,8 +156,7 @@ impl LeaderCoordinator {
         }
 
         // Perform a linearizable read, so that all entries from earlier leaders are applied. The
-        // read also fails if this leader has lost its quorum. That stops a partitioned leader from
-        // making decisions when its timers expire.
+        // read fails without a quorum, which also keeps a partitioned leader from deciding.
         self.handle.barrier().await.map_err(|_| NOT_LEADER)?;
         let locking = timeout(QUEUE_TIMEOUT, self.current.clone().lock_owned());
         let mut current = locking.await.map_err(|_| Refusal::Busy)?;
@@ -166,9 +164,8 @@ impl LeaderCoordinator {
             return Err(NOT_LEADER);
         }
 
-        // Take a fast path if a hook merely repeats its report that it is up to date, because the
-        // normal path examines every host. This must come after `current` is locked above, so that
-        // the report cannot overtake an earlier request from the same hook.
+        // Take a fast path if a hook merely repeats that it is up to date. Do so while holding the
+        // lock, so that this request cannot overtake an earlier one from the same hook.
         if let Some(request) = &request
             && let Some(reply) = self.confirm_repetition(request)
         {
@@ -274,10 +271,6 @@ impl LeaderCoordinator {
     }
 
     /// Commits one Raft log entry of a coordinator decision.
-    ///
-    /// After a timeout, the entry may still be applied. That is safe: applying it raises the
-    /// revision of the rollout records, so the store rejects any later decision that was made
-    /// without knowing of this entry.
     async fn commit(&self, entry: &FleetDecision, author: Option<&Author>) -> Result<(), Refusal> {
         let mut command = encode_decision(entry);
         if let Some(author) = author {
@@ -287,6 +280,8 @@ impl LeaderCoordinator {
         match self.handle.write_encoded(command).await {
             Ok(written) if written.result.is_ok() => Ok(()),
             Ok(_) => Err(Refusal::Busy),
+            // After a timeout, the entry can still be applied. That is safe, because the store then
+            // rejects any later decision that is based on the older records.
             Err(_) => Err(Refusal::LeadershipLost),
         }
     }
@@ -323,8 +318,9 @@ impl LeaderCoordinator {
         coordinates.then_some(applied.raft_status.term)
     }
 
-    /// Returns whether the leader needs up-to-date host reports to decide `request`. It does if the
-    /// request may take a service instance down, or end a turn that another host is waiting for.
+    /// Returns whether the leader needs up-to-date host reports to decide `request`. It does if
+    /// granting the request could take a service instance down, or end a turn that another host is
+    /// waiting for.
     fn needs_fresh_reports(&self, request: &FleetRequest) -> bool {
         let FleetRequest::Change(change) = request else {
             return true;

@@ -88,9 +88,8 @@ impl Service {
             self.barrier().await?;
         }
 
-        // Delay the response if the request is blocked because a new leader is still collecting
-        // host reports. Without the delay, the host would retry in a busy loop. It cannot watch for
-        // the leader to finish, because the leader's progress is not replicated.
+        // While a new leader is still collecting host reports, a blocked host has no replicated
+        // state to watch, so it polls. Delay the response to keep it from polling in a busy loop.
         let blocker = committed.response.blocker.as_ref();
         if blocker.is_some_and(|blocker| blocker.kind == ListedBlocker::NEW_LEADER) {
             sleep(NEW_LEADER_PAUSE).await;

@@ -19,9 +19,10 @@ pub(crate) enum Restriction {
     User,
     /// Users with the role `root`, or anyone if access control is off.
     Root,
-    /// Users with the role `root`. If access control is off, the caller is admitted only if
-    /// `is_trusted` is set. That flag marks a direct request from this host or from the holder of a
-    /// trusted certificate.
+    /// Users with the role `root`, or only trusted callers if access control is off.
+    ///
+    /// `is_trusted` is true for a direct request from this host or from the holder of a trusted
+    /// certificate.
     Administrator { is_trusted: bool },
 }
 
@@ -204,6 +205,8 @@ impl Service {
         match name.as_str() {
             "" => Err(AdminError::RoleEmpty),
             ROOT if !self.records_root_role() => Ok(self.header()),
+            // Report success although oxetcd has already created `guest` for the v2 API. Clients
+            // written for etcd 3 expect to be able to create a role of that name.
             GUEST if self.has_implicit_guest() => Ok(self.header()),
             _ => {
                 let permissions = Permissions::default();
@@ -213,9 +216,7 @@ impl Service {
     }
 
     /// Returns whether the role `guest` exists only for the v2 API, without any v3 permissions.
-    ///
-    /// oxetcd creates this role automatically, but clients written for etcd 3 expect to be able to
-    /// create it themselves. So if the result is true, a v3 request to create `guest` must succeed.
+    /// oxetcd creates this role automatically.
     fn has_implicit_guest(&self) -> bool {
         let applied = self.applied();
         let rules = applied.store.access();
@@ -278,9 +279,9 @@ impl Service {
 
         if permission.is_some() {
             let store = &self.applied().store;
-            // Refuse a new range that misuses the `${host}` placeholder. Skip the check if the role
-            // already has the range, so that an operator can always downgrade its permission, for
-            // example from read-write to read.
+            // Validate the use of `${host}` only in a range that is new to the role. An operator
+            // must always be able to downgrade an existing range, for example from read-write to
+            // read.
             let is_new = store.grants().of_role(&role).all(|(old, _)| *old != range);
             if is_new && store.hosts().is_managed {
                 (store.check_range(&range)).map_err(|why| AdminError::Refused(why.to_string()))?;
@@ -307,10 +308,9 @@ impl Service {
     async fn change(&self, change: Change) -> Result<Header, AdminError> {
         let mut result = self.change_access(change.clone()).await;
         if matches!(result, Err(ServiceError::Store(_))) {
-            // The store has rejected the change, because the access rules changed concurrently. Its
-            // error is plain text, but the client needs a typed error, such as "user exists". Retry
-            // to get one: `change_access` now validates the change against the new rules before
-            // proposing it.
+            // A concurrent change of the access rules made the store reject this one, with a
+            // plain-text error. Retry, so that validation against the new rules produces the typed
+            // error that the client needs, such as "user exists".
             result = self.change_access(change).await;
         }
 

@@ -48,9 +48,9 @@ impl Claim {
             };
 
             self.writes.done.clear();
-            // Rejoin the queue if this request's key was wrongly removed as abandoned
-            // (`was_unclaimed`). That happens if the request reaches the head of the queue, but is
-            // too slow to take the lock or leadership.
+            // Return, unless the key was deleted because this request was too slow to take the lock
+            // or leadership. In that case the request was mistaken for abandoned, so rejoin the
+            // queue.
             if first.is_some() || !self.queue.was_unclaimed(&key) {
                 return Ok(first);
             }
@@ -113,10 +113,11 @@ impl Claim {
             } else if position.own.version == 1 {
                 return Ok(Some((position.own, position.header)));
             } else {
-                // This request's key is first in the queue. But requests with the same lease share
-                // one key, and the cleanup of a cancelled request could remove it. Write the key
-                // again to show that it is still in use. Keep its value, which an election's
-                // `Proclaim` call may have updated.
+                // The key is first in the queue, but a cancelled request with the same lease might
+                // share it. Write the key again, so that the cleanup of that request does not
+                // delete it.
+                //
+                // Keep the value, which an election's `Proclaim` call might have updated.
                 last = self.rewrite(caller, &key, self.to_touch()).await?;
             }
         }
@@ -139,9 +140,6 @@ impl Claim {
 
     /// Commits a transaction that writes this request's key in the lock or election queue. `op`
     /// must be built with [`Claim::with_reads`].
-    ///
-    /// The write may still be applied after the request is cancelled or times out. It is therefore
-    /// tracked in `self.writes`, so that `drop` can withdraw the request from the queue.
     async fn write(&mut self, caller: &Principal, op: Op) -> Result<Option<Written>, V3Error> {
         op.validate(self.queue.service.limits.txn_ops)?;
         let operation = Operation::Kv(op);
@@ -151,6 +149,8 @@ impl Claim {
         let (report, mut overdue) = mpsc::channel(1);
         let command = mvcc::encode_for(caller, &operation);
         let writing = self.queue.service.handle.write_v3(command, Some(report));
+        // Keep the write in `self`, because it can still be applied after the request is cancelled
+        // or times out. `drop` then needs it to withdraw the request from the queue.
         self.writes.pending = Some(Box::pin(async {
             let written = writing.await?;
             let revision = written.revision;

@@ -19,8 +19,8 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Returns the client URLs of member `id` to show to a v3 client, or an empty list if that member
 /// has not joined.
 ///
-/// Pass this member's own id as `local` if the client runs on this host, and `None` if the client
-/// is remote. This keeps the client from getting a loopback v3 URL that it cannot reach.
+/// `local` is the serving member's id if the client runs on the same host, and otherwise `None`. It
+/// decides whether the client can reach a loopback URL.
 pub(crate) fn list_client_urls(
     store: &Store,
     id: MemberId,
@@ -34,11 +34,8 @@ pub(crate) fn list_client_urls(
 
 fn choose_client_url<'a>(store: &'a Store, member: &'a Member, local: Option<MemberId>) -> &'a str {
     let is_loopback = |url: &str| Address::parse(url).is_ok_and(|address| address.is_loopback());
-    // Use a loopback v3 URL only if the client is on the same host as `member`. That is known if
-    // both run on the host that serves this request:
-    //
-    // - The client does if `local`, the serving member's ID, is set.
-    // - `member` does if it is the serving member, or has a loopback peer URL.
+    // A loopback URL works only if the client is on `member`'s host. If `local` is set, the client
+    // is on our host. So is `member`, if it has our id or a loopback peer URL.
     let is_on_its_host = local.is_some_and(|id| id == member.id || is_loopback(&member.peer_url));
 
     let v3 = store.v3_url(member.id);

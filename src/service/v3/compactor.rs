@@ -18,9 +18,6 @@ use crate::store::mvcc::Revision;
 
 /// The maximum interval between periodic compactions. The interval equals the configured retention
 /// period, up to this limit.
-///
-/// To learn which revisions are old enough to compact, the compactor samples the current revision
-/// ten times per interval, as etcd does.
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
 
 /// The minimum interval at which the compactor records the current revision, to learn later which
@@ -45,6 +42,8 @@ impl Schedule {
     fn interval(&self) -> Duration {
         match self.rule {
             AutoCompaction::Periodic(period) => {
+                // Sample the current revision ten times between compactions, as etcd does. The
+                // samples show which revisions are old enough to compact.
                 (period.min(PERIOD_MAX) / 10).max(SAMPLE_INTERVAL_MIN)
             }
             AutoCompaction::Revisions(_) => REVISIONS_INTERVAL,

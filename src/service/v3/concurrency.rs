@@ -46,8 +46,10 @@ impl Service {
         Claim::new(Queue { service, range }, put).wait(caller).await
     }
 
-    /// Sets the value that an election's leader publishes. Returns `None` without writing if the
-    /// leader's key no longer has the create revision `created`.
+    /// Sets the value that an election's leader publishes.
+    ///
+    /// `created` is the create revision of the leader's key. Returns `None` without writing if that
+    /// key has since been deleted or recreated.
     pub(crate) async fn proclaim(
         &self,
         caller: &Principal,
@@ -135,13 +137,12 @@ impl Observer {
                 return Ok((leader, header));
             };
 
-            // Keep the watch only while the key of the election's leader exists. If the key was
-            // deleted or the watch has ended, leave `self.watches` empty, so that the loop looks up
-            // the new leader.
             if let (WatchResponse::Events(_, events), header) = watches.next().await? {
                 let values = events.iter().take_while(|event| !event.kv.is_tombstone());
                 (self.pending).extend(values.map(|event| as_written(&event.kv, header)));
                 let is_still_leader = self.pending.len() == events.len();
+                // Keep watching this leader's key. In every other case, `self.watches` stays empty,
+                // which makes the loop look up the leader again.
                 if is_still_leader {
                     self.watches = Some(watches);
                 }

@@ -121,14 +121,14 @@ impl Service {
         self.inspect(|applied| check(&applied.store))
     }
 
-    /// Commits an operation. Permissions are checked twice: before the proposal, to keep denied
-    /// operations out of the Raft log, and again when the entry is applied, because the access
-    /// rules may have changed.
+    /// Commits `operation` with the permissions of `caller`.
     pub(crate) async fn submit(
         &self,
         caller: &Principal,
         operation: &Operation,
     ) -> Result<(Reply, Header), V3Error> {
+        // Check permissions now, to keep denied operations out of the Raft log. They are checked
+        // again when the entry is applied, in case the access rules have changed.
         let (is_tracked, _) = self.check(|store| admit(store, caller, operation)).await?;
         require_author(is_tracked)?;
 
@@ -141,10 +141,9 @@ impl Service {
             .write_v3(mvcc::encode_for(caller, operation), None))
         .await?;
 
-        // The audit log may have started to track the key since the check above. The store then
-        // requires an author for the write, and returns `PermissionDenied` if there is none. So if
-        // a write without an author was denied, return `NeedsAuthor`, which makes the request
-        // handler retry with an author.
+        // If a write without an author was denied, have the request handler retry it with one.
+        // Audited keys require an author, and auditing of this key may have begun since the check
+        // above.
         require_author(matches!(
             (&result, operation),
             (Err(Error::PermissionDenied), Operation::Kv(_))

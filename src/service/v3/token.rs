@@ -16,9 +16,10 @@ use crate::access::{NO_PASSWORD, Principal, Rules, User};
 /// The default lifetime of a login token, in seconds.
 const LIFETIME: u64 = 3600;
 
-/// The idle timeout of a login token that is past its lifetime, in seconds. A member keeps
-/// accepting the token until it goes unused at that member for this long. This imitates etcd, which
-/// extends a token on each use. Many clients rely on that, and never log in again.
+/// The default time, in seconds, for which each use keeps a login token valid at that member, even
+/// past the token's expiry.
+///
+/// etcd also extends a token on each use. Many clients rely on that, and never log in again.
 const IDLE_MAX: u64 = 300;
 
 /// The maximum number of tokens whose last use is tracked. Using a tracked token extends its life.
@@ -108,9 +109,8 @@ impl Tokens {
         is_valid.then_some(Principal::User { name, password })
     }
 
-    /// Returns whether a login token is still accepted. An expired token is accepted if its last
-    /// use was at most `idle_max` ago, so this method also records the time of each accepted use.
-    /// It tracks at most `IN_USE_MAX` tokens.
+    /// Returns whether a login token is accepted, and if so records the use. An expired token is
+    /// still accepted if its last recorded use was at most `idle_max` seconds ago.
     fn record_use(&self, signature: Vec<u8>, is_unexpired: bool, now: u64) -> bool {
         let mut in_use = self.in_use.lock().unwrap_or_else(PoisonError::into_inner);
         let is_recent = |used: u64| now.abs_diff(used) <= self.idle_max;

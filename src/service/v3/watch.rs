@@ -23,10 +23,6 @@ pub(crate) struct Watches {
     /// The hash of the access rules under which all watches were last authorized. `None` forces a reauthorization.
     rules: Option<u64>,
     /// Whether the caller's credentials have ever been valid on this stream.
-    ///
-    /// If credentials were valid and become invalid, the stream is closed. If they were invalid
-    /// from the start, the stream stays open and refuses new watches, because the client would only
-    /// reconnect with the same credentials.
     was_valid: bool,
     /// The progress notifications and permission denials to send before any further events, at most
     /// one per watch.
@@ -155,9 +151,9 @@ impl Watches {
             Some(Notice::Compacted(id, at)) => (WatchResponse::Compacted(id, at), header.revision),
             None => {
                 if is_busy {
-                    // `next_notice` scans only part of the backlog per call, so events may remain.
-                    // Wake this task to continue the scan, because `sync` arranges a wakeup only
-                    // for new changes. Looping here instead would starve other tasks.
+                    // Yield to other tasks, then continue: `next_notice` scans only part of the
+                    // backlog per call. Without this wakeup, the rest would wait for the next
+                    // change.
                     context.waker().wake_by_ref();
                 }
                 return Poll::Pending;
@@ -191,6 +187,8 @@ impl Watches {
     fn check_login(&self, store: &Store) -> Result<(), V3Error> {
         match store.rights(&self.caller) {
             Err(error) if self.was_valid => Err(V3Error::LoginEnded(error)),
+            // Keep the stream open if the credentials were never valid, because the client would
+            // only reconnect with the same ones. Its watches are still refused.
             Ok(_) | Err(_) => Ok(()),
         }
     }

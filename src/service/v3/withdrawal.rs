@@ -73,18 +73,16 @@ enum Record {
     Withdrawn(i64),
     /// The lock or election call that wrote this version of the key is still waiting.
     ///
-    /// Calls with the same lease share one key. When a shared key reaches the head of the queue, a
-    /// call with this marker writes the key again to show that the call is still waiting. If no
-    /// call writes the key, the key may be removed as abandoned.
+    /// If other calls share the key, this call promises to write it again at the head of the queue.
+    /// A shared key that nobody rewrites there can thus be removed as abandoned.
     Waiting(i64),
     /// The key was removed as abandoned: it had reached the head of the queue, but no waiting call
     /// came to take the lock or leadership.
     Unclaimed,
 }
 
-/// The writes that one lock or election request has made to its key in the queue. They are tracked
-/// so that they can be withdrawn if the client abandons the request. If the key is deleted and
-/// created again, the earlier writes are forgotten.
+/// The writes of one lock or election request to its key in the queue, kept so that an abandoned
+/// request can be withdrawn. Covers only the writes since the key was last created.
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) done: Vec<Written>,
@@ -125,10 +123,9 @@ impl Queue {
     /// Withdraws an abandoned lock or election call from the queue. Acts as root, because the
     /// caller may have lost its write permission in the meantime.
     pub(super) async fn withdraw(self, mut writes: Writes) {
-        // The abandoned call may still have a write of its key in flight. Wait for that write, to
-        // learn which version of the key to withdraw. Warn if the result is lost, which can happen
-        // when this member installs a snapshot.
+        // Wait for any write that is still in flight, to learn which key version to withdraw.
         if let Err(V3Error::Unavailable(Refused::Unanswered)) = writes.finish().await {
+            // The write's result was lost, for example because this member installed a snapshot.
             let name = String::from_utf8_lossy(&self.range.key);
             warn!(
                 ?name,
@@ -163,10 +160,10 @@ impl Queue {
         }
     }
 
-    /// Returns whether every lock or election call that has written the key `kv` is recorded as
-    /// either abandoned or still waiting. Calls with the same lease share one key, and each is
-    /// identified by the key version that it wrote.
+    /// Returns whether every lock or election call that wrote the key `kv` is marked as abandoned
+    /// or as waiting.
     fn has_only_known_calls(&self, kv: &KeyValue) -> bool {
+        // Calls with the same lease share the key, and each version was written by one of them.
         (1..=kv.version).all(|version| {
             self.is_recorded(kv, Record::Withdrawn(version))
                 || self.is_recorded(kv, Record::Waiting(version))
@@ -190,15 +187,15 @@ impl Queue {
                 .await?;
         }
 
-        // Read the key again, and remove it if all lock or election calls that share it have been
-        // withdrawn. Do this only after recording this call's withdrawal above. If two calls
-        // withdraw concurrently, the later call then sees both records.
+        // Reread the key only after recording this call's withdrawal. If two calls withdraw
+        // concurrently, the later one then sees both records.
         let Some(Position { own, .. }) = self.locate(&Principal::Root, &last.own).await? else {
             return Ok(());
         };
         let is_fully_withdrawn =
             (1..=own.version).all(|version| self.is_recorded(&own, Record::Withdrawn(version)));
         if is_fully_withdrawn {
+            // Every call that shared the key has been withdrawn, so nobody needs it.
             self.remove(&own).await?;
         } else if !last.is_first {
             writes.stop_delay = None;
@@ -207,23 +204,18 @@ impl Queue {
         Ok(())
     }
 
-    /// Removes `last`, the key of an abandoned lock or election request, unless another request
-    /// still uses it.
+    /// Removes `last`, the key of an abandoned lock or election request, once it has been at the
+    /// head of the queue for [`UNCLAIMED_MAX`] without a write.
     ///
-    /// Requests with the same lease share one key. A request that is still waiting claims the key
-    /// by rewriting it when the key reaches the head of the queue. So the key is removed only after
-    /// it has been at the head for [`UNCLAIMED_MAX`] without a write.
+    /// Another request with the same lease may still need the key. That request keeps the key by
+    /// writing it again.
     async fn remove_if_unclaimed(&self, last: &KeyValue) -> Result<(), V3Error> {
         let mut are_calls_known = false;
         while let Some(position) = self.locate(&Principal::Root, last).await?
             && position.own.mod_revision == last.mod_revision
         {
-            // Check that every writer of the key has left a `Withdrawn` or `Waiting` marker. Such
-            // writers must rewrite the key to take the lock, so an unchanged key is safe to remove.
-            // Other writers, such as client libraries, may hold the lock without rewriting the key.
-            //
-            // Keep `are_calls_known` true once it is set, because the markers may expire while the
-            // key is still queued.
+            // Remember a positive result, because the calls' markers can expire while the key is
+            // still queued.
             are_calls_known = are_calls_known || self.has_only_known_calls(last);
             let is_first = position.before.is_none();
 
@@ -231,6 +223,8 @@ impl Queue {
                 biased;
                 changed = self.wait_for_change(&Principal::Root, position, false) => changed?,
                 () = tokio::time::sleep(UNCLAIMED_MAX), if is_first => {
+                    // Keep the key if one of its writers left no marker. That writer could be a
+                    // client library, which takes the lock without writing the key again.
                     if !are_calls_known {
                         break;
                     }
@@ -250,11 +244,10 @@ impl Queue {
         Ok(matches!(result, OpResult::Txn { succeeded, .. } if succeeded))
     }
 
-    /// Stores a marker about a lock or election request, such as that it is still waiting or was
-    /// abandoned. The markers show when the request's key `kv` may be removed from the queue.
+    /// Stores the marker `record` for `kv`, a key in a lock's or election's queue.
     ///
-    /// Returns `Ok` even if the store is full and refuses the marker. An abandoned key that several
-    /// requests shared may then remain until its lease ends.
+    /// Returns `Ok` even if the store is full and refuses the marker. At worst, an abandoned key
+    /// then stays in the queue until its lease ends.
     async fn record(&self, kv: &KeyValue, record: Record) -> Result<(), Refused> {
         let command = Command::Set {
             path: to_path(kv, record),

@@ -67,8 +67,10 @@ pub enum Command {
         ttl: Option<Duration>,
     },
     /// Set the TTL of a node and keep its value (`refresh=true`). No event reaches watchers or the
-    /// history. As in etcd 2.x, the store index still increases, and so does the node's
-    /// `modifiedIndex` unless it is a directory.
+    /// history.
+    ///
+    /// As in etcd 2.x, a refresh still increases the store index. It also updates the
+    /// `modifiedIndex` of a key, but not of a directory.
     Refresh {
         /// The key or directory to refresh, which must exist and must not be the root.
         path: Path,
@@ -214,9 +216,8 @@ impl Command {
         }
     }
 
-    /// Returns whether the command creates a key or changes a value. These commands are refused
-    /// while an alarm, such as for a full disk, blocks writes. Deletes, expiry and TTL refreshes
-    /// still work then.
+    /// Returns whether the command creates a key or changes a value. Such commands are refused
+    /// during an alarm that blocks writes, such as for a full disk.
     pub fn needs_space(&self) -> bool {
         match self {
             Self::Set { .. }
@@ -407,9 +408,10 @@ pub(crate) struct KeyRenewals {
 pub(crate) struct FleetDecision {
     /// The term in which the leader made the decision. It must equal the term of the log entry.
     pub(crate) term: u64,
-    /// The keys of the service instances that must take over traffic for this decision to be safe.
-    /// The keys have no leading slash. The store accepts the decision only if each key still
-    /// exists, with a TTL in v2 or a lease in v3.
+    /// The keys, without a leading slash, of the service instances that must take over traffic.
+    ///
+    /// The store refuses the decision unless each key still exists and has a TTL (v2) or a lease
+    /// (v3).
     pub(crate) required_announcements: Vec<String>,
     pub(crate) update: RecordUpdate,
     /// The action to record in the audit log. It is recorded only if this decision's Raft log entry

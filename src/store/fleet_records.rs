@@ -184,11 +184,10 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the additional keys (all but `group.key`) that the failed hook was watching when it
-    /// halted the rollout. Covers the active halt, and any ended halt that is still recorded.
+    /// Lists the keys, besides `group.key`, that a user must be allowed to read to see the digests
+    /// in the rollout's halts. A halt holds a digest of the values that the failed hook watched.
     ///
-    /// The list is for a permission check. A halt includes a digest of these keys' values, so a
-    /// user needs read access to the keys to see the digest.
+    /// Covers every recorded halt, whether active or ended.
     pub(crate) fn list_halt_keys(&self, group: &Group) -> Vec<String> {
         match self {
             Self::Legacy(records) => records

@@ -229,14 +229,14 @@ impl Store {
         self.alarms.iter()
     }
 
-    /// Recomputes the hash that is used to detect permission changes. It covers the access rules,
-    /// the v3 permissions, and a counter that increases when an enrolled host loses its rights.
-    /// Enrolling a new host does not change the hash, because no existing caller is affected.
+    /// Recomputes the hash that is used to detect permission changes.
     fn update_access_hash(&mut self) {
         self.access_hash = codec::access_codec::hash_rules(&self.access);
         if let Some(grants) = self.v3.hash_grants() {
             self.access_hash = encoding::hash::numbers([self.access_hash, grants]);
         }
+        // Include the number of times that enrolled hosts have lost their rights. Leave out new
+        // enrolments, because they affect no existing caller.
         if self.hosts.withdrawals > 0 {
             self.access_hash = encoding::hash::numbers([self.access_hash, self.hosts.withdrawals]);
         }

@@ -55,14 +55,10 @@ impl Store {
     /// Advances the v2 index and the v3 revision after a recovery, so that they exceed any that
     /// clients have seen. Also clears the event history.
     ///
-    /// If the wall-clock time `now` is plausible, sets the index to `now` in microseconds and
-    /// returns true. That index is high enough, because a cluster handles fewer than one write per
-    /// microsecond. It also fits exactly in a JSON number. If `now` is implausible, adds
-    /// [`SKIPPED`] to the index and returns false.
-    ///
-    /// The hosts of each rollout then count as holding a turn until they report again, because they
-    /// may have begun changes that the recovered data lacks.
+    /// Returns whether the wall-clock time `now` was plausible enough to derive the index from.
     pub(crate) fn skip_to(&mut self, now: WallTime) -> bool {
+        // The time in microseconds exceeds every earlier index, because a cluster handles fewer
+        // than one write per microsecond. It also fits exactly in a JSON number.
         let micros = now.as_nanos() / 1000;
         // Distrust an implausibly early time, because a host without a real-time clock starts near 1970.
         let has_clock = micros > self.index && micros >= CLOCK_INDEX_MIN;
@@ -79,6 +75,8 @@ impl Store {
             self.v3.skip_to(revision);
         }
 
+        // Count the hosts of each rollout as holding a turn until they report again, because they
+        // might have begun changes that the recovered data lacks.
         self.records
             .recover(self.index, self.keyspace().revision().unsigned_abs());
         has_clock
@@ -94,11 +92,11 @@ impl Store {
     /// Returns how many IDs to skip when the audit log starts. Returns 0 unless the cluster was
     /// restored or recovered.
     ///
-    /// A backup taken below cluster version 5 has no audit log. But the original cluster may have
-    /// reached version 5 after the backup, and issued IDs that must not be reused. Their number is
-    /// unknown, so the result is based on the time of the restore. That time is read from
-    /// `self.index`, which a restore sets to the wall time in microseconds.
+    /// The original cluster might have started its own audit log after the backup was taken, by
+    /// reaching cluster version 5. The IDs that it issued must not be reused.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
+        // The number of issued IDs is unknown, so derive the result from the time of the restore. A
+        // restore sets `self.index` to that time, in microseconds.
         (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
     }
 

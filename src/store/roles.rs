@@ -12,9 +12,8 @@ impl Store {
         Subject { caller, host }
     }
 
-    /// Returns the name that `${host}` expands to if `caller` is an enrolled host. Returns `None`
-    /// for a user, even one with the same name as a host. Always returns `None` below cluster
-    /// version 5.
+    /// Returns the value of `${host}` in the caller's permissions: the name under which the calling
+    /// host is enrolled. Returns `None` for any other caller, and below cluster version 5.
     pub(super) fn find_host_name(&self, caller: &Principal) -> Option<&str> {
         let Principal::Host(host) = caller else {
             return None;
@@ -23,13 +22,13 @@ impl Store {
         (self.version >= ClusterVersion::V5).then_some(name)
     }
 
-    /// Validates the use of `${host}` in a role's key range. The cluster version must support the
-    /// variable, and the ranges of different hosts must not overlap. For example, the prefix
-    /// `/web/${host}` is refused, because it would give `w1` the keys of `w10`.
+    /// Validates the use of `${host}` in a role's key range.
     pub(crate) fn check_range(&self, range: &KeyRange) -> Result<(), Refusal> {
         if !range.mentions_host() {
             Ok(())
         } else if !range.is_template() {
+            // The ranges of different hosts could overlap. For example, the prefix `/web/${host}`
+            // would give `w1` the keys of `w10`.
             Err(Refusal::Invalid(host_variable::AMBIGUOUS))
         } else if self.version < ClusterVersion::V5 {
             Err(Refusal::Invalid(host_variable::NEEDS_VERSION))

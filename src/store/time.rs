@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-/// A reading of the cluster's clock: nanoseconds since the cluster was founded.
+/// A reading of the cluster's clock: nanoseconds since the cluster was founded. Additions saturate
+/// at 584 years.
 ///
-/// It never runs backwards and is independent of wall clocks; members agree on it because it is in the log. It
-/// overflows after 584 years, and additions saturate.
+/// The clock never runs backwards, and is independent of wall clocks. Members agree on its readings
+/// because they are stored in the Raft log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ClusterTime(u64);
 

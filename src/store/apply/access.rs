@@ -40,9 +40,8 @@ impl Store {
         };
 
         let mut changed = self.clone();
-        // If the role's v2 permissions already reflect `change`, update only its v3 ranges. An
-        // operator can thus repeat a change to repair ranges that are out of date because release
-        // 0.2.0 updated only the v2 permissions.
+        // Skip the v2 update if it is already in effect, but still update the v3 ranges. Release
+        // 0.2.0 left those ranges stale, and an operator repairs them by repeating the change.
         let created = !self.access.has_paths_of(change) && changed.change_rules(change)?;
         (changed.set_permissions(role, ranges)).map_err(|_| Refusal::TooMany)?;
         *self = changed;
@@ -51,10 +50,6 @@ impl Store {
 
     /// Translates a change of a role's v2 permissions to the equivalent changes of its v3 key
     /// ranges. Returns the role's name and those changes, if there are any.
-    ///
-    /// Only managed TLS extends v2 permissions to v3 keys, so returns `None` without it. Also
-    /// returns `None` for the root role, which may already use all keys, and for the guest role,
-    /// because anonymous callers get no v3 access.
     pub(crate) fn find_range_changes<'a>(
         &self,
         change: &'a Change,
@@ -73,6 +68,8 @@ impl Store {
             return None;
         };
 
+        // v2 permissions extend to v3 only with managed TLS. Two roles need no ranges: guests get
+        // no v3 access, and root has access to every key.
         if !self.hosts.is_managed || role == GUEST || role == ROOT {
             return None;
         }

@@ -56,8 +56,8 @@ impl Store {
         let path = Path::parse(&renewal.key).ok()?;
         let node = self.tree.get(&path)?;
 
-        // Renew only keys that already have a TTL. Giving a TTL to a permanent key is a change that
-        // the audit log must record, and renewals are not recorded.
+        // Renew only keys that already have a TTL. Renewals bypass the audit log, so they must not
+        // be able to make a permanent key expire.
         let is_announced = !node.is_directory() && node.deadline.is_some();
         if !is_announced || node.modified != renewal.index || reserved::is_internal(&path) {
             return None;

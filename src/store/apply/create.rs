@@ -8,9 +8,8 @@ use crate::cluster::ClusterVersion;
 use crate::store::state::counters::Counter;
 use crate::store::tree::node::Node;
 
-/// Maximum number of names to try for a new in-order (`POST`) key. The key is normally named after
-/// the next store index, but that name may be taken. The limit bounds the cost of finding a free
-/// name.
+/// The maximum number of names to try for a new in-order (`POST`) key, if its usual name is taken.
+/// This bounds the cost of one request.
 const NAMES_TRIED: usize = 100;
 
 /// The action to take if the key being created already has a value.
@@ -101,9 +100,8 @@ impl Store {
             })
         };
 
-        // A key created with `POST` is normally named after the store index. A directory copied
-        // from another cluster may already hold a higher number. From cluster version 2 on,
-        // continue from that number, so that the new key sorts last.
+        // Continue after the directory's highest number if it has reached the store index, so that
+        // the new key sorts last. This matters for a directory copied from another cluster.
         if self.version >= ClusterVersion::V2
             && let Some(last) = self.last_in_order(directory)
             && (self.index..u64::MAX).contains(&last)

@@ -85,8 +85,7 @@ impl Store {
     }
 
     /// Enables access control for managed TLS ([`HostChange::Secure`]). Creates the root user and
-    /// each of `roles`, unless they already exist. Always resets the guest role, so that anonymous
-    /// callers keep only the v2 permissions that `roles` gives them.
+    /// each of `roles`, unless they already exist.
     fn secure(&mut self, roles: &BTreeMap<String, Permissions>) {
         let root = Change::CreateUser {
             name: ROOT.to_owned(),
@@ -96,6 +95,8 @@ impl Store {
         let rules = Arc::make_mut(&mut self.access);
         let _ = rules.apply_at(self.version, &root);
 
+        // Overwrite the guest role even if it exists, so that anonymous callers keep only the v2
+        // permissions that `roles` gives them.
         let guest = roles.get(GUEST).cloned().unwrap_or_default();
         rules.roles.insert(GUEST.to_owned(), guest);
         rules.enabled = true;

@@ -114,9 +114,9 @@ impl Store {
         self.execute(command, events)
     }
 
-    /// Applies any kind of Raft log entry, whereas [`Store::apply`] accepts only the content of a
-    /// `LogEntry::Command`. `term` is the entry's Raft term. The result of a v3 command is
-    /// discarded; call [`Store::apply_v3_entry`] to get it.
+    /// Applies a Raft log entry of any kind. `term` is the entry's Raft term.
+    ///
+    /// Discards the result of a v3 command. Use [`Store::apply_v3_entry`] instead to get it.
     pub(crate) fn apply_entry(
         &mut self,
         entry: &LogEntry,
@@ -228,15 +228,12 @@ impl Store {
         self.applied.contains(id)
     }
 
-    /// Returns whether the authorization of `command` is still valid when it is applied. Returns
-    /// false if:
-    ///
-    /// - The access rules have changed since the command was authorized.
-    /// - The key has become the kind of node that `check.absent` rules out. For example, a TTL
-    ///   update was authorized for a value, but the key is now a directory, which needs a different
-    ///   permission.
+    /// Returns whether the authorization of `command` is still valid when it is applied. Any change
+    /// of the access rules invalidates it.
     fn still_allows(&self, check: Check, command: &Command) -> bool {
         let node = || command.path().and_then(|path| self.tree.get(path));
+        // The authorization can also depend on the kind of node. For example, a TTL update was
+        // authorized for a value, but the key is now a directory, which needs another permission.
         let is_absent = match check.absent {
             Absent::Nothing => true,
             Absent::Directory => !node().is_some_and(Node::is_directory),

@@ -28,10 +28,10 @@ impl Store {
 
     /// Drops all join permits, which reserve member IDs for hosts that have yet to join. Called
     /// when the store is recovered as a one-member cluster, which must not wait for those hosts.
-    /// Preserves whether the cluster was formed from etcd 3's options or data.
     pub(crate) fn drop_permits(&mut self) {
         let is_marked = self.is_etcd3();
         self.permits = Permits::default();
+        // Keep the record that the cluster was formed from etcd 3's options or data.
         if is_marked {
             self.permits.origin = Origin::Etcd3;
         }
@@ -126,9 +126,8 @@ impl Store {
         match change {
             PermitChange::Put(permit) => {
                 let before = self.permits.by_id.insert(permit.id, permit.clone());
-                // Leave `Etcd3Incomplete`, the state in which some initial voters have yet to join,
-                // if this is a new join permit. The leader issues new permits only after it has
-                // stopped waiting for those voters.
+                // A new permit shows that the leader has stopped waiting for the missing initial
+                // voters, so the cluster no longer counts as incomplete.
                 if before.is_none() && self.permits.origin == Origin::Etcd3Incomplete {
                     self.permits.origin = Origin::Etcd3;
                 }
@@ -146,9 +145,8 @@ impl Store {
         }
     }
 
-    /// Marks the cluster as formed once a majority of its initial voters has joined. The members
-    /// serve no clients until then. Applies only to a cluster that was started from etcd 3's
-    /// options or data.
+    /// Marks a forming cluster as formed once a majority of its initial voters has joined, so that
+    /// it starts to serve clients.
     fn update_origin(&mut self) {
         let is_voter = |id| self.permit(id).is_none() && !self.stays_learner(id);
         let joined = self.members().filter(|member| is_voter(member.id)).count();

@@ -54,8 +54,7 @@ impl Store {
     /// Applies `change` to a copy of the rollout and drain records. Returns the copy, and whether
     /// the change was accepted.
     ///
-    /// Always fails from cluster version 6 on, because the leader's coordinator then decides these
-    /// changes instead of the store.
+    /// Works only below cluster version 6. Later versions leave these decisions to the leader.
     pub(crate) fn try_record_change(&self, change: &Change) -> Result<(Records, Verdict), Refusal> {
         self.check_records()?;
         let mut records = self.records.legacy().ok_or(Refusal::Unsupported)?.clone();
@@ -152,9 +151,8 @@ impl Store {
             && self.has_coordinator()
             && decision.update.revision == self.records.revision();
 
-        // Check the preconditions before calling `undo_automatically`, which changes keys. If the
-        // decision were refused after that call, the keys would be reverted without the matching
-        // update of the rollout records.
+        // Keep `undo_automatically` after the checks, because it changes keys. A refused decision
+        // must leave the keys untouched.
         if is_current
             && has_announcements
             && decision

@@ -37,9 +37,10 @@ impl AdminAction {
 }
 
 impl Store {
-    /// Describes, for the audit log, the administrative action that a Raft log entry is about to
-    /// perform, if any. Ignores changes of v3 permissions, because [`Store::record_grant`] records
-    /// those.
+    /// Returns the administrative action to record in the audit log for `entry`, if any. Call this
+    /// before applying the entry.
+    ///
+    /// Changes of v3 permissions are recorded separately, by [`Store::record_grant`].
     pub(in crate::store) fn describe_entry(&self, entry: &LogEntry) -> Option<AdminAction> {
         match entry {
             _ if entry.id().is_some_and(|id| self.has_applied(id)) => None,
@@ -150,13 +151,13 @@ impl Store {
         self.record_action(AdminAction::new("role change", &subject), Some(author), id);
     }
 
-    /// Records in the audit log that `member` has started a new cluster from recovered data. The record IDs jump ahead,
-    /// so that no ID of the old cluster is reused.
+    /// Records in the audit log that `member` has started a new cluster from recovered data.
     pub(crate) fn record_recovery(&mut self, action: &'static str, member: &str, now: WallTime) {
         if self.version < ClusterVersion::V5 {
             return;
         }
 
+        // Make the record IDs jump ahead, so that no ID of the old cluster is reused.
         let last = self.audit.last_id;
         self.audit.last_id = self.skip_by_clock(last, now);
 

@@ -192,8 +192,7 @@ fn to_change(record: AuditRecord) -> KeyChange {
     };
     let digest = |value: &Option<ByteString>| value.as_ref().map(|value| hash::bytes(value));
 
-    // Skip a key whose only change is a TTL being added or removed, because hooks do not see that
-    // change.
+    // Skip a key that kept its value and only gained or lost a TTL. Hooks do not see such a change.
     let keys = record
         .keys
         .iter()

@@ -20,9 +20,8 @@ impl AuditLog {
             let head = hash::bytes(&encode_head(self));
             let records = hash::numbers([head, keys, administration, routine]);
 
-            // Hash `proofs`, the record of which values have an authenticated author, only if it
-            // has entries. Cluster version 5 has none, so its hash stays compatible with older
-            // releases.
+            // Leave `proofs` out of the hash while it is empty, as it always is at cluster version
+            // 5. The hash then matches that of older releases, which lack the field.
             match self.proofs.each_ref().map(Proofs::hash) {
                 [None, None] => records,
                 [v2, v3] => hash::numbers([records, v2.unwrap_or(0), v3.unwrap_or(0)]),
@@ -46,22 +45,21 @@ impl AuditLog {
             .collect()
     }
 
-    /// Returns whether a snapshot record belongs to the audit log rather than the v3 keyspace,
-    /// judging by its first byte. Call this only for the records that follow the v2 events in the
-    /// snapshot.
+    /// Returns whether a snapshot record belongs to the audit log rather than the v3 keyspace.
+    ///
+    /// Valid only for the last part of a snapshot, after the v2 events.
     pub(in crate::store) fn has_image_record(record: &[u8]) -> bool {
         matches!(record, [HEAD | RECORD | PROOF, ..])
     }
 
-    /// Reads and validates one snapshot record written by [`AuditLog::to_image`].
-    ///
-    /// `should_store` is false if the snapshot is only being verified. The audit log's header is
-    /// stored even then, because later records are checked against it.
+    /// Reads and validates one snapshot record written by [`AuditLog::to_image`]. `should_store` is
+    /// false if the snapshot is only being verified.
     pub(in crate::store) fn read_image_record(
         &mut self,
         bytes: &[u8],
         should_store: bool,
     ) -> Result<(), Malformed> {
+        // Always store the header, because later records are checked against it.
         if let [HEAD, fields @ ..] = bytes {
             return self.read_head(Reader::new(fields));
         }

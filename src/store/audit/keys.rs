@@ -55,8 +55,8 @@ impl StoredKey {
 
 /// Returns the diff between two versions of a key, or `None` if their values are equal.
 ///
-/// The audit log does not track keys with a TTL or a lease. The equality test therefore treats such
-/// a version as if the key did not exist.
+/// A version with a TTL or a lease compares like a missing key, because the audit log does not
+/// track temporary keys.
 pub(super) fn compare(
     key: ByteString,
     before: Option<StoredKey>,

@@ -20,8 +20,8 @@ use crate::store::{CommandId, Store};
 /// Maximum number of records kept per [`RecordClass`].
 pub(super) const RECORDS_MAX: usize = 10_000;
 
-/// The maximum number of key prefixes, per keyspace, whose changes the audit log records. Also
-/// limits `KnownPrefixes::owners`, which records the keys file that manages each prefix.
+/// The maximum number of prefixes that the audit log tracks in each keyspace. The same limit
+/// applies to the prefixes for which it remembers the last applied keys file.
 pub(super) const PREFIXES_MAX: usize = 4096;
 
 /// The number of recent `HistoryCommand`s, such as applies and undos, whose results are kept so
@@ -169,9 +169,10 @@ impl AuditLog {
 }
 
 impl KnownPrefixes {
-    /// Returns the name of the keys file that `etcdctl apply` last applied to a prefix containing
-    /// `key`. Returns `None` if the key was written again afterwards. `modified` is the index of
-    /// the key's last write.
+    /// Returns the name of the keys file that `etcdctl apply` last applied to a prefix of `key`.
+    ///
+    /// `modified` is the index of the key's last write. Returns `None` if that write came after the
+    /// apply.
     pub(super) fn find_file(&self, key: &str, modified: u64) -> Option<&str> {
         let owner = list_ancestors(key).find_map(|prefix| self.owners.get(prefix))?;
         (modified <= owner.index).then_some(owner.file.as_str())
@@ -225,9 +226,8 @@ impl Store {
         record.id = self.audit.last_id;
         record.index = self.position_in(record.api);
         if !self.has_coordinator() {
-            // Omit `since` below cluster version 6, which is what `has_coordinator` tests for. The
-            // cluster may then include members of release 0.3.0, which lack the field, and all
-            // members must encode the record identically.
+            // Below cluster version 6, some members may run release 0.3.0, which lacks `since`.
+            // Omit the field, because all members must encode the record identically.
             record.since = None;
         }
 

@@ -118,18 +118,18 @@ impl Store {
         self.audit.keep_result(command.token, result);
     }
 
-    /// Applies the key changes that `record` lists. First sets two fields of `record`:
-    ///
-    /// - `since`: the v2 index or v3 revision just before the change.
-    /// - `proven_before`: the keys whose old value has an authenticated author, which hosts require
-    ///   for hook definitions. An undo restores that status along with the value.
+    /// Applies the key changes that `record` lists. Also stores facts about the previous state in
+    /// `record.since` and `record.proven_before`.
     pub(super) fn write_keys(
         &mut self,
         record: &mut AuditRecord,
         caller: &Principal,
         events: &mut Vec<Arc<Event>>,
     ) {
+        // Note the v2 index or v3 revision just before the change.
         record.since = Some(self.position_in(record.api));
+        // Note which old values came from an authenticated user, so that an undo can restore that
+        // status. Hosts accept hook definitions only from such users.
         record.proven_before = self.list_proven(record);
 
         match record.api {
@@ -209,9 +209,8 @@ impl Store {
     }
 
     fn check_trackable(&self, api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
-        // Refuse a prefix that is itself a key and has no keys below it. `list_owned` serves as an
-        // emptiness test here: with a limit of 0, it returns `Some` only if there is nothing below
-        // the prefix.
+        // Refuse a prefix that names a single key with nothing below it. With a budget of 0 keys,
+        // `list_owned` returns `Some` only if there is nothing to list.
         if self.find_stored(api, prefix.as_bytes()).is_some()
             && self.list_owned(api, prefix, &mut 0).is_some()
         {

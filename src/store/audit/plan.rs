@@ -162,9 +162,8 @@ impl Store {
                 let restored = diff.before.as_ref().map(StoredKey::from_value);
                 match compare(diff.key.clone(), current, restored) {
                     Some(inverse) => keys.push(inverse),
-                    // The change to undo created this key, and the key has since gained a TTL or a
-                    // lease. Report that as a conflict instead of removing the key. (`compare`
-                    // found nothing to remove, because it ignores keys that expire.)
+                    // The undo would remove this key, but the key has since gained a TTL or a
+                    // lease, so `compare` ignores it. Report that as a conflict.
                     None if diff.before.is_none() => changed.push(diff.key),
                     // Include this key although its value stays the same. The original change
                     // rewrote the key only to mark its value as written by an authenticated user.

@@ -81,9 +81,8 @@ impl Store {
         dropped
     }
 
-    /// Finds the keys in `diffs` whose current values were restored by an undo. For each, returns
-    /// the name of the `etcdctl apply` file that originally set the value. The caller uses this to
-    /// flag keys that belong to a different file than the one being applied.
+    /// Finds the keys in `diffs` whose current values were restored by an undo. Maps each key to
+    /// the `etcdctl apply` file that originally set its value.
     fn find_owners_of_restored_keys(
         &self,
         api: Api,
@@ -117,9 +116,8 @@ impl Store {
                 }
 
                 if record.undoes.is_some() {
-                    // An undo only restores an earlier value, so keep searching older records for
-                    // the one that wrote that value. As a fallback, attribute `key` to the `etcdctl
-                    // apply` file that owns its prefix.
+                    // An undo does not say which file wrote the restored value. Assume the file
+                    // that owns the key's prefix, until an older record shows the real writer.
                     let file = known.find_file(&key.to_text(), 0);
                     owners.extend(file.map(|file| (key.clone(), file.to_owned())));
                 } else {

@@ -123,12 +123,10 @@ impl Store {
         }
     }
 
-    /// Records for each key in `written` whether its value has an authenticated author. Hosts run a
-    /// hook that is defined in a key only if the author was authenticated. Used for writes other
+    /// Records whether each value in `written` has an authenticated author. Used for writes other
     /// than `apply` and `undo`.
     ///
-    /// Returns the keys whose previous value had an authenticated author, so that an undo can
-    /// restore that status along with the value.
+    /// Returns the keys whose previous value had such an author, for use by a later undo.
     pub(super) fn prove_write(
         &mut self,
         api: Api,
@@ -154,9 +152,8 @@ impl Store {
                 let is_from_caller = match authorship {
                     Authorship::None => false,
                     Authorship::ChangedValues => !keeps_value,
-                    // Count the caller as the author only if the key is new or its `modified` index
-                    // has changed. A successful request does not prove a write, because a retry
-                    // with an idempotency key succeeds without writing.
+                    // Check that the key was really written, because a retry with an idempotency
+                    // key succeeds without writing.
                     Authorship::AllValues => before
                         .as_ref()
                         .is_none_or(|old| old.modified != new.modified),
@@ -169,13 +166,12 @@ impl Store {
         proven_before
     }
 
-    /// Removes the entries of overwritten or deleted keys from `audit.proofs`, the set of keys
-    /// whose value has an authenticated author. Skips the keys that the audit log tracks, because
-    /// their entries are updated with each write.
+    /// Discards the authorship proofs of values that have since been overwritten or deleted.
     pub(super) fn drop_stale_proofs(&mut self, api: Api) {
         let proofs = self.audit.proofs[api as usize].clone();
 
         for (key, _) in proofs.iter() {
+            // Skip the keys that the audit log tracks, because each write updates their proofs.
             let is_tracked = self.audit.tracked(api).find(key).is_some();
             if !is_tracked && !self.has_proven_value(api, key) {
                 self.audit.proofs[api as usize].set(key, None);

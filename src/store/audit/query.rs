@@ -29,11 +29,10 @@ pub(crate) struct LoggedChange {
 }
 
 impl Store {
-    /// Returns the audit records that match `query`, omitting the keys that the caller may not read
-    /// now. Takes time linear in the size of the whole history.
+    /// Returns the audit records that match `query`, omitting the keys that the caller is not
+    /// allowed to read now. Takes time linear in the size of the whole history.
     ///
-    /// `hides_v2` means that the v2 API is disabled for this request. V2 keys are then shown only
-    /// to root, who can read them in a backup anyway.
+    /// `hides_v2` means that the v2 API is disabled for this request.
     pub(crate) fn read_history(
         &self,
         caller: &Principal,
@@ -43,6 +42,7 @@ impl Store {
         let is_root = self.is_administrator(caller);
         let apis = [Api::V2, Api::V3];
         let rights = apis.map(|api| {
+            // Never hide v2 keys from root, who can read them in a backup anyway.
             let is_hidden = hides_v2 && api == Api::V2 && !is_root;
             if is_hidden || query.api.is_some_and(|only| only != api) {
                 return KeyRights::Nothing;

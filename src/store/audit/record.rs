@@ -16,8 +16,10 @@ pub(super) enum RecordClass {
     #[default]
     Keys,
     Administration,
-    /// Administrative actions that do not require root: enrolments, reboots, and an `apply` that
-    /// makes the audit log start recording the changes below a new prefix.
+    /// Administrative actions that do not require root:
+    ///
+    /// - Enrolling or rebooting a host.
+    /// - Adding a key prefix to the audit log through `etcdctl apply`.
     Routine,
 }
 
@@ -46,9 +48,10 @@ pub(super) struct AuditRecord {
     pub(super) since: Option<u64>,
     /// The principal whose permissions are used to undo the change automatically if its rollout fails.
     pub(super) undo_as: Option<Principal>,
-    /// The keys whose value before this change had an authenticated author. If the change is
-    /// undone, only these keys can regain that status. Hosts require it of a key that defines a
-    /// hook.
+    /// The keys whose previous value was written by an authenticated author.
+    ///
+    /// Hosts accept a hook definition only from such an author. An undo uses this set to decide
+    /// which of the restored values can count as authenticated.
     pub(super) proven_before: BTreeSet<ByteString>,
 }
 

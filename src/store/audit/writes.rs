@@ -27,12 +27,8 @@ impl Store {
     fn reaches_tracked_path(&self, mut command: &Command) -> bool {
         let tracked = self.audit.tracked(Api::V2);
         let is_within = |path: &Path| tracked.find(path.text().as_bytes()).is_some();
-        // Check whether `path` is inside a prefix that the audit log tracks, or is an ancestor of
-        // such a prefix.
-        //
-        // The ancestor test compares bytes, so it wrongly treats `/a` as an ancestor of `/ab`. A
-        // false positive is harmless: it only adds the writer's identity to the Raft entry, for an
-        // audit record that turns out to be unnecessary.
+        // Tests whether `path` is inside or above a tracked prefix. It also takes `/a` to be above
+        // `/ab`, which is harmless: the Raft entry merely carries an author that is not needed.
         let overlaps = |path: &Path| {
             let key = path.text().as_bytes();
             is_within(path)
@@ -66,9 +62,8 @@ impl Store {
         }
     }
 
-    /// Returns whether a v3 operation may change a key that the audit log tracks. The audit log
-    /// ignores leased keys, so the key must exist without a lease either before the operation or
-    /// after it.
+    /// Returns whether a v3 operation may change a key that the audit log tracks. Leased keys are
+    /// ignored, unless the operation turns a permanent key into a leased one, or the reverse.
     #[inline]
     pub(crate) fn is_tracked_operation(&self, operation: &Operation) -> bool {
         !self.audit.tracked(Api::V3).is_empty()
@@ -118,12 +113,12 @@ impl Store {
             return Err(self.rules_changed_error());
         }
 
-        // Save the old state, so that the audit record can show what changed. If the command
-        // affects a single key, save only that key's node. Holding a clone of the whole
-        // copy-on-write tree would force the write to copy parts of the tree.
+        // Save the old state, so that the audit record can show what changed.
         let old_node = command.path().and_then(|path| self.tree.get(path)).cloned();
         let is_single =
             command.path().is_some() && !old_node.as_ref().is_some_and(|node| node.is_directory());
+        // Clone the tree only if several keys can change. The tree is copy-on-write, so holding a
+        // clone forces the write to copy parts of it.
         let earlier = (!is_single).then(|| self.tree.nodes().clone());
         let first = events.len();
         let since = self.index;
@@ -243,10 +238,8 @@ impl Store {
         Ok(reply)
     }
 
-    /// Returns an audit record of the keys in `written` that changed.
-    ///
-    /// Also records whether each key's value has an authenticated author. Hosts run a hook that is
-    /// defined in a key only if its author was authenticated.
+    /// Returns an audit record of the keys in `written` that changed. Also notes in the store which
+    /// values came from an authenticated user.
     fn settle_write(
         &mut self,
         api: Api,
@@ -254,6 +247,8 @@ impl Store {
         written: Vec<WrittenKey>,
         authorship: Authorship,
     ) -> AuditRecord {
+        // Record authorship, because hosts run a hook that is defined in a key only if its author
+        // was authenticated.
         let proven_before = self.prove_write(api, &written, authorship);
         let mut diffs = written
             .into_iter()
@@ -303,8 +298,8 @@ fn find_authorship(command: &Command) -> Authorship {
     }
 }
 
-/// Builds an audit record from `diffs`. Once the record reaches three quarters of [`RECORD_BYTES_MAX`], further keys are
-/// recorded without their values. At the full limit, the remaining keys are dropped.
+/// Builds an audit record from `diffs`, omitting values and then keys to stay within
+/// [`RECORD_BYTES_MAX`].
 fn collect_record(api: Api, action: &str, diffs: &mut dyn Iterator<Item = KeyDiff>) -> AuditRecord {
     let mut record = AuditRecord {
         api,
@@ -314,6 +309,7 @@ fn collect_record(api: Api, action: &str, diffs: &mut dyn Iterator<Item = KeyDif
 
     let mut bytes = 0;
     for mut diff in diffs {
+        // Reserve the last quarter of the record for keys without their values.
         if bytes + weigh(&diff) > RECORD_BYTES_MAX / 4 * 3 {
             diff.before = None;
             diff.after = None;

@@ -54,8 +54,9 @@ pub fn encode_command(command: &Command) -> Bytes {
 }
 
 /// Encodes `command` inside a [`Command::Checked`], so that it is applied only if its authorization
-/// still holds. With an idempotency `key`, the nesting is `Checked`, then [`Command::Once`], then
-/// `command`.
+/// still holds.
+///
+/// With an idempotency `key`, the result has the form `Checked(Once(command))`.
 pub(crate) fn encode_checked(check: Check, key: Option<&[u8]>, command: &Command) -> Bytes {
     let mut out = Vec::with_capacity(COMMAND_CAPACITY_BYTES);
     put_checked(&mut out, check, key, command);

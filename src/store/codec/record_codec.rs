@@ -393,9 +393,8 @@ fn put_registration(out: &mut Vec<u8>, host: &Registration) {
     put_view(out, &host.view);
     put_text(out, &host.reason);
     put_optional(out, host.applied, put_number);
-    // Encode `turn` and `holder` as one list, to stay compatible with cluster version 4. That
-    // version has no `holder`, and encodes `turn` as a presence flag (0 or 1) followed by the
-    // value. Without a holder, the list's length equals that flag, so the bytes are the same.
+    // Encode `turn` and `holder` as one list, for compatibility with cluster version 4, which has
+    // only an optional `turn`. A list of zero or one items has the same bytes as an optional value.
     let turn = host.turn.into_iter().chain(host.holder);
     put_length(out, turn.clone().count());
     turn.for_each(|number| put_number(out, number));

@@ -9,15 +9,13 @@ impl Store {
     /// Returns a hash of the replicated state. Equal stores have equal hashes, and different stores
     /// almost certainly do not.
     ///
-    /// The hash covers the v2 tree, the idempotency cache and the snapshot header (index, clock,
-    /// command ids, members, access rules, alarms and so on). It also covers the v3 state and the
-    /// audit log once they are in use.
-    ///
     /// The call is cheap, because the hashes of keys and cached responses are maintained
     /// incrementally.
     pub fn hash(&self) -> u64 {
+        // The snapshot header covers the index, clock, members, access rules, alarms and so on.
         let head = hash::bytes(&encode_head(self));
         let v2 = hash::numbers([head, self.tree.hash(), self.idempotency.hash()]);
+        // The v3 state and the audit log contribute only once they are in use.
         let parts = self.v3.hash().into_iter().chain(self.audit.hash());
         parts.fold(v2, |before, part| hash::numbers([before, part]))
     }

@@ -61,9 +61,8 @@ impl Store {
         let keyspace = &self.v3.keyspace;
         let leases = &self.v3.leases;
 
-        // Do not expire leases while the cluster is still waiting for its initial voters. No member
-        // serves clients during that time, so they cannot renew their leases. The first v3 log
-        // entry will restart all lease TTLs.
+        // Ignore leases while the cluster waits for its initial voters, because clients cannot
+        // renew them yet. The first v3 log entry will restart all their TTLs.
         let has_leases = leases.count() > 0 && !self.is_forming();
         let has_lease_work = has_leases && (leases.term != term || leases.first_due(now).is_some());
         has_lease_work
@@ -138,10 +137,10 @@ impl Store {
             removed += self.remove_lease(id).max(1);
         }
 
-        // Compaction only marks old versions as unreadable, and `sweep` frees them. Sweep before
-        // compacting further, so that running watches can read the newly compacted changes until
-        // the next call of `maintain`.
+        // Free the key versions that earlier compactions have made unreadable.
         self.v3.keyspace.sweep();
+        // Compact only after that sweep. Running watches then have until the next call of
+        // `maintain` to read the newly compacted changes.
         if let Some(revision) = self.automatic_compaction(self.clock) {
             self.v3.keyspace.compacted = revision;
         }

@@ -70,12 +70,11 @@ impl Store {
             _ if rights.is_all() => true,
             Op::Range(range) => rights.permits(Read, &range.range),
             Op::Put(put) => {
+                // `permits_lease` requires write access to all keys of the lease, as renewing or
+                // revoking it does. Otherwise the caller could lock out the lease's owner, by
+                // attaching a key that the owner may not write.
                 rights.permits_key(Write, &put.key)
                     && (!put.prev_kv || rights.permits_key(Read, &put.key))
-                    // Require write access to all keys that are already attached to the lease.
-                    // Renewing or revoking a lease needs write access to all its keys. Without this
-                    // check, the caller could lock out the lease's owner by attaching a key that
-                    // the owner may not write.
                     && self.permits_lease(rights, Write, put.lease)
             }
             Op::Delete(delete) => {

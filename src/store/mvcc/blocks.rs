@@ -7,9 +7,10 @@ use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
 
-/// The number of changes after which a new block of the change history begins. A block can exceed
-/// this number, because a revision is never split. A watch that starts in the middle of a block
-/// scans up to about this many changes.
+/// The target number of changes per block. A block can be larger, because a revision is never
+/// split.
+///
+/// This also roughly bounds the linear scan of a watch that starts in the middle of a block.
 const BLOCK_CHANGES: usize = 1024;
 
 /// A keyspace's change history, split into blocks of consecutive revisions that watches can search

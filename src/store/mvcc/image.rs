@@ -193,8 +193,8 @@ pub(in crate::store) struct Decoder {
     last: u8,
     /// The changes decoded so far for the most recent revision.
     changes: Vec<Arc<KeyValue>>,
-    /// The counts of keys and leases. If set, the decoder only verifies the snapshot: it hashes and
-    /// counts key versions and leases, but does not store them.
+    /// If set, the decoder only verifies the snapshot. It then counts the keys and leases here,
+    /// instead of storing them.
     pub(in crate::store) tally: Option<Tally>,
 }
 
@@ -203,8 +203,8 @@ pub(in crate::store) struct Decoder {
 pub(in crate::store) struct Tally {
     pub(in crate::store) keys: usize,
     pub(in crate::store) leases: usize,
-    /// The keys that were counted for a put in the oldest retained revision (`Keyspace::swept`).
-    /// The set prevents double counting if that revision has several puts of one key.
+    /// The keys counted so far in the oldest retained revision. That revision may put a key several
+    /// times, but the key must count only once.
     put_at_sweep: BTreeSet<Bytes>,
 }
 
@@ -213,9 +213,8 @@ impl Tally {
         let is_put = !version.is_tombstone();
         let (is_added, is_removed) = match version.mod_revision.cmp(&swept) {
             Ordering::Less => (true, false),
-            // A key is normally counted at the put that created it (`version == 1`). That put may
-            // be missing here, because compaction has freed the history before revision `swept`. So
-            // count any put at `swept`, but only once per key.
+            // In the oldest retained revision, count every key that is put, new or not. The put
+            // that created the key may have been compacted away.
             Ordering::Equal if is_put => (self.put_at_sweep.insert(version.key.clone()), false),
             Ordering::Equal => (false, self.put_at_sweep.remove(&version.key)),
             Ordering::Greater => (version.version == 1, !is_put),

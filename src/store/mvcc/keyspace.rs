@@ -77,9 +77,10 @@ pub(super) struct Versions {
     past: OrdMap<Bytes, Vector<Arc<KeyValue>>>,
 }
 
-/// The changes in one block of the change history, sorted so that a watch can search for its key
-/// range. The puts come first and the deletions second, each ordered by key. The `usize` is a
-/// change's position before sorting, which lets the watch restore the original order.
+/// The changes of several consecutive revisions, sorted so that a watch can search for its key
+/// range: first the puts by key, then the deletions by key.
+///
+/// Each change is paired with its original position, so that the watch can restore the order.
 pub(super) type SortedChanges = Vec<(usize, Arc<KeyValue>)>;
 
 /// The v3 keys with their history. A clone is cheap, and does not see later changes.
@@ -88,8 +89,9 @@ pub struct Keyspace {
     pub(super) revision: Revision,
     /// The lowest revision that clients may read. As in etcd, it is -1 before the first compaction.
     pub(super) compacted: Revision,
-    /// The revision up to which compaction has freed old key versions. It can lag behind
-    /// `compacted`. Running watches can still read the changes from this revision on.
+    /// The revision up to which old key versions have been freed. Freeing runs in batches, so this
+    /// can lag behind `compacted`. Running watches can still read the changes from this revision
+    /// on.
     pub(super) swept: Revision,
     pub(super) versions: Versions,
     /// The key changes of each revision, in the order in which they were made. Compaction removes
@@ -175,10 +177,9 @@ impl Versions {
         }
 
         let past = self.past.get(key)?;
-        // Find the last version at or before `revision`. A key can have several versions in one
-        // revision, and a plain binary search could stop at any of them. Compare `(mod_revision,
-        // 0)` with `(revision, 1)`, which are never equal, so that the search ends just after the
-        // last such version.
+        // Find the position just after the last version at or before `revision`. A plain binary
+        // search could stop too early, because a key can have several versions in one revision. The
+        // tie-breakers 0 and 1 make the search pass all of them.
         let (Ok(after) | Err(after)) =
             past.binary_search_by(|version| (version.mod_revision, 0).cmp(&(revision, 1)));
         past.get(after.checked_sub(1)?)
@@ -290,9 +291,8 @@ impl Keyspace {
         self.swept >= revision
     }
 
-    /// Estimates how many calls of [`Keyspace::sweep`] are needed to keep up with the writes after
-    /// `revision`. Each write adds a key version, and each call frees about `SWEEP_CHANGES` old
-    /// versions.
+    /// Estimates how many calls of [`Keyspace::sweep`] it takes to free as many key versions as
+    /// were written after `revision`. That many calls let compaction keep up with the writes.
     pub(crate) fn count_sweep_steps(&self, revision: Revision) -> usize {
         let later = self.changes.range(revision + 1..);
         later.map(|(_, changes)| changes.len()).sum::<usize>() / SWEEP_CHANGES
@@ -406,9 +406,9 @@ impl Keyspace {
         (*revision > self.compacted).then_some(*revision)
     }
 
-    /// Frees the next batch of key versions that a compaction has made unreadable. Advances
-    /// `self.swept` to the batch's last revision. The resulting state depends only on that
-    /// revision, not on how the work was split into batches.
+    /// Frees the next batch of key versions that a compaction has made unreadable, and advances
+    /// `self.swept`. Sweeping up to a given revision gives the same state, whatever the batch
+    /// sizes.
     pub(super) fn sweep(&mut self) {
         if self.swept >= self.compacted {
             return;
@@ -466,9 +466,10 @@ impl Keyspace {
         past_by_key.remove(key);
     }
 
-    /// Advances to `revision`, and marks all earlier revisions as compacted. After a restore, this
-    /// forces clients to list their keys again, since they may have seen revisions that the backup
-    /// lacks.
+    /// Advances to `revision`, and marks all earlier revisions as compacted.
+    ///
+    /// A restore uses this to make clients list their keys again, because they may have seen
+    /// revisions that the backup lacks.
     pub(super) fn skip_to(&mut self, revision: Revision) {
         self.revision = revision;
         self.compacted = revision;

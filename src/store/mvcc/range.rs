@@ -132,14 +132,12 @@ impl Range {
         ] != [0; 4];
         let is_key_order =
             self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend;
+        // As in etcd, a request with neither `sort_order` nor a revision filter is cut to its limit
+        // before it is sorted by `sort_target`.
         let wanted = if self.count_only {
             0
         } else if is_key_order || self.sort_order == SortOrder::None && !has_filter {
             // Collect one key beyond the limit, to tell whether the response must set `more`.
-            //
-            // This branch also covers a request that sets `sort_target`, but neither `sort_order`
-            // nor a revision filter. As in etcd, the limit is then applied before the keys are
-            // sorted.
             limit.saturating_add(1)
         } else {
             usize::MAX

@@ -71,10 +71,8 @@ impl Store {
         is_renewable.then_some(key.lease)
     }
 
-    /// Renews the lease of `renewal.key`. Returns the lease's TTL, or `None` if it was not renewed.
-    ///
-    /// `term` is the Raft term of the entry being applied. It is needed because lease TTLs restart
-    /// after an election.
+    /// Renews the lease of `renewal.key`, while applying a log entry of Raft term `term`. Returns
+    /// the lease's TTL, or `None` if it was not renewed.
     pub(in crate::store) fn renew_lease_of_key(
         &mut self,
         caller: &Principal,
@@ -82,6 +80,7 @@ impl Store {
         term: u64,
     ) -> Option<i64> {
         let lease = self.find_renewable_lease(caller, renewal)?;
+        // Record the term first, because lease TTLs restart after an election.
         self.v3.leases.enter_term(term, self.clock);
         self.v3.leases.renew(lease, self.clock).ok()
     }

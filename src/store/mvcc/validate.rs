@@ -7,7 +7,7 @@ use super::{Error, KeyRange, Op, Put, Txn};
 /// The default limit on the comparisons and operations in a transaction, across all nesting levels.
 /// A limit is needed because finding duplicate keys takes quadratic time.
 ///
-/// [`total_ops_max`] uses three times the configured per-branch limit instead, if that is larger.
+/// [`total_ops_max`] raises it if the configured limit per branch is large.
 const TOTAL_OPS_MAX: usize = 4096;
 
 /// The number of operations and comparisons that a transaction may still contain, across all nesting levels.
@@ -29,8 +29,8 @@ impl Op {
     /// Validates the operation with etcd's checks, in etcd's order.
     ///
     /// `ops_max` limits the length of each list in a transaction: `compare`, `success` and
-    /// `failure`. For a nested transaction, the limit is reduced by the length of its parent's
-    /// longest list.
+    /// `failure`. A nested transaction gets what is left: with a limit of 128, a parent whose
+    /// longest list has 100 entries leaves 28.
     pub(crate) fn validate(&self, ops_max: usize) -> Result<(), Error> {
         let mut budget = Budget {
             ops: total_ops_max(ops_max),

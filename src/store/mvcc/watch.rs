@@ -16,8 +16,8 @@ const SCAN_CHANGES: usize = 1000;
 /// Soft limit on the bytes of events in one watch response. The response ends at the next revision boundary.
 const RESPONSE_BYTES: usize = 256 << 10;
 
-/// The cost of one binary search in the v3 history, charged against a watch response's budget of
-/// `SCAN_CHANGES` examined changes. Each change that the search finds costs one more.
+/// The number of examined changes that one binary search counts as, towards the limit
+/// `SCAN_CHANGES`.
 const SEARCH_CHANGES: usize = 20;
 
 /// The parameters with which a client creates a v3 watch, corresponding to etcd's
@@ -78,8 +78,8 @@ pub struct WatchStream {
     /// The revision that the pending progress notification will report. Later events are held back
     /// until that notification is sent.
     progress: Option<Revision>,
-    /// The number of watches at the back of `behind` that have caught up to the revision in
-    /// `progress`. They are paused until the progress notification is sent.
+    /// The number of watches that have reached the revision in `progress`, and now wait for that
+    /// notification to be sent. They are at the back of the `behind` queue.
     waiting: usize,
 }
 
@@ -162,9 +162,9 @@ impl WatchStream {
         self.watches.insert(id, watch);
 
         if self.progress.is_some() {
-            // Update the pending progress notification to the current revision. A client that
-            // reconnects resumes all its watches from the notification's revision. If that revision
-            // predated the new watch, the watch would get events from before its creation.
+            // Advance the pending progress notification, so that it does not predate the new watch.
+            // A reconnecting client resumes all watches from the notified revision, and would get
+            // events from before this watch existed.
             self.request_progress(latest);
         }
         Ok(id)
@@ -238,12 +238,9 @@ impl WatchStream {
         let watch = self.watches.get_mut(&id)?;
         let cursor = watch.cursor.take()?;
 
-        // If compaction has freed data that this watch needs, read from a copy of the keyspace that
-        // was kept from before the compaction.
-        //
-        // `swept` is the revision up to which data has been freed. A watch at exactly that revision
-        // needs the copy too: the revision's changes remain, but their previous values (`prev_kv`)
-        // are gone.
+        // If compaction has freed data that this watch needs, look for a copy of the keyspace from
+        // before the compaction. Use `<=`, because the changes at revision `swept` have lost their
+        // previous values (`prev_kv`).
         let retained = if cursor <= synced.swept {
             self.index.lock().find_retained(self.id, cursor)
         } else {

@@ -18,9 +18,9 @@ const RETAINED_FOR: Duration = Duration::from_secs(5);
 /// retained for stalled streams.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// The factor that limits the linear search which matches a batch of changes against the watches.
-/// The search may make `TESTS_MAX * (watches + changes so far)` comparisons. Beyond that, the
-/// remaining changes are sorted and matched by binary search.
+/// The number of key comparisons that each watch and each change adds to the budget for finding the
+/// affected watches by linear search. Once the budget is spent, `mark_from` switches to binary
+/// search.
 const TESTS_MAX: usize = 8;
 
 /// The id of a watch within its stream.
@@ -96,12 +96,11 @@ impl WatchIndex {
         }
     }
 
-    /// Saves a copy of the keyspace `latest` before its compacted changes are freed, so that watch
-    /// streams can still deliver those changes. This is needed because a lagging member may apply a
-    /// change and its compaction in one batch, before any stream has read the change.
+    /// Keeps a copy of `latest`, so that watches can still deliver the changes that a compaction is
+    /// about to free.
     ///
-    /// A stream gets no access to the copy if its client has left a response unread for
-    /// `STALLED_AFTER`.
+    /// For example, a lagging member can apply a change and its compaction in one batch, before any
+    /// watch has read the change.
     pub(crate) fn retain_before_sweep(&self, latest: &Keyspace) {
         if latest.is_swept_to(latest.compacted) {
             return;
@@ -116,6 +115,7 @@ impl WatchIndex {
         let keyspace = Arc::new(latest.clone());
         for marks in index.streams.values_mut() {
             marks.retained.retain(|kept| kept.strong_count() > 0);
+            // Skip a stream whose client has left a response unread for `STALLED_AFTER`.
             let is_responsive = marks
                 .busy_since
                 .is_none_or(|since| index.now < since + STALLED_AFTER);
@@ -206,12 +206,8 @@ impl Index {
             }
         }
 
-        // The loop above stops early if overlapping watch ranges cause too many comparisons. Handle
-        // the remaining changes more cheaply: sort them by key, and do one binary search per range.
-        //
-        // That search does not find a range's earliest change, so make each matching watch read
-        // from the earliest remaining revision. Starting too early is harmless, because a watch
-        // skips the changes outside its range.
+        // Changes remain if overlapping watch ranges have used up the comparison budget. Sort them
+        // by key, so that each range needs only one binary search.
         let mut rest: Vec<_> = changes.collect();
         if let Some(revision) = rest.first().map(|change| change.mod_revision) {
             rest.sort_by(|left, right| left.key.cmp(&right.key));
@@ -219,6 +215,8 @@ impl Index {
                 tested += 1;
                 let nearest = rest.get(rest.partition_point(|change| change.key < range.key));
                 if nearest.is_some_and(|change| range.contains(&change.key)) {
+                    // `revision` can precede this range's first change. Reading from there is
+                    // harmless, because a watch skips the changes outside its range.
                     mark(group, revision);
                 }
             }

@@ -5,11 +5,10 @@ use imbl::OrdMap;
 use crate::cluster::MemberId;
 use crate::store::CommandId;
 
-/// The maximum number of sequence number ranges kept per member. The ranges record which of the
-/// member's commands have been applied, so that the store can detect duplicates.
+/// The maximum number of ranges in which a member's applied sequence numbers are stored.
 ///
-/// Above the limit, the two oldest ranges are merged, so the numbers between them count as applied
-/// too. If a command with one of those numbers arrives later, it is dropped as a duplicate.
+/// Above the limit, the two oldest ranges are merged: 0-5 and 8-9 become 0-9. If command 6 or 7
+/// still arrives, it is dropped as a duplicate.
 pub(crate) const RUNS_MAX: usize = 16_384;
 
 /// The maximum number of members whose command ids are remembered to detect duplicates. Removed
@@ -35,9 +34,8 @@ impl Applied {
             return insert(runs, id.sequence);
         }
 
-        // This is the member's first command. Also mark sequence number 0 as applied, although no
-        // command uses it. `restore` rejects a snapshot unless each member's first range starts at
-        // 0.
+        // Start a new member's ranges with the unused sequence number 0, because `restore` rejects
+        // ranges that do not start at 0.
         let mut runs = Runs::unit(0, 0);
         let new = insert(&mut runs, id.sequence);
         self.remember(id.member, runs);

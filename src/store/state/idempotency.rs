@@ -106,10 +106,11 @@ impl IdempotencyCache {
         last.is_none_or(|(last, _)| last.time <= request.time) && self.find(&request.key).is_none()
     }
 
-    /// Caches a response. From cluster version 2 on, large responses have their own queue, so that
-    /// they cannot evict ordinary ones. If a queue exceeds its limit, evicts its oldest responses,
-    /// but never the new one.
+    /// Caches a response, and evicts the oldest responses if the cache is full. Never evicts the
+    /// new response.
     pub(crate) fn cache(&mut self, request: AnsweredRequest, hash: u64) {
+        // From cluster version 2 on, large responses have their own queue, so that they cannot
+        // evict ordinary ones.
         let number = self.queue_of(&request);
         let (count_max, bytes_max) = match self.receipts {
             Some(_) => (usize::MAX, QUEUE_BYTES_MAX[number]),

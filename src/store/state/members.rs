@@ -11,11 +11,12 @@ pub(crate) struct Members {
     client_urls: OrdMap<MemberId, Vec<String>>,
 }
 
-/// A member, and the store index at which its key below `/_etcd/machines` was written. If the key
-/// now has a different index, another member with the same name has overwritten the key.
+/// A member's entry in the table of members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) member: Member,
+    /// The store index at which the member's key below `/_etcd/machines` was written. It reveals
+    /// whether another member with the same name has since overwritten that key.
     pub(crate) written: u64,
 }
 

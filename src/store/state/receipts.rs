@@ -56,9 +56,10 @@ impl Receipt {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Receipts {
     by_age: Vector<Receipt>,
-    /// A map from the hash of an idempotency key to the position of its latest record. Subtract
-    /// `freed`, the number of records dropped so far, to get the index into `by_age`.
+    /// The position of each idempotency key's latest receipt, by the key's hash. The receipt is at
+    /// `by_age[position - freed]`.
     positions: OrdMap<[u64; 2], usize>,
+    /// The number of receipts dropped from the front of `by_age` so far.
     freed: usize,
     hash: u64,
 }

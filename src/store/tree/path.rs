@@ -10,11 +10,11 @@ pub const PATH_BYTES_MAX: usize = 4096;
 /// [`PathError::TooDeep`].
 pub const PATH_LEVELS_MAX: usize = 128;
 
-/// A normalized key: absolute, without empty, `.` or `..` components and without a trailing slash; `/` is the
-/// root.
+/// A normalized, absolute key such as `/a/b`, or `/` for the root. It has no trailing slash, and no
+/// empty, `.` or `..` components.
 ///
-/// Ordered by depth first and text second, so that the children of a directory are adjacent in a map of the
-/// whole tree, in the order of their names.
+/// Paths sort by depth and then by text (`/a`, `/b`, `/a/x`), so that the children of a directory
+/// are adjacent in a sorted map.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Path {
     depth: u16,

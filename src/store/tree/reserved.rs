@@ -12,17 +12,17 @@ pub const CONFIG: &str = "/_etcd/config";
 
 /// The directory in which members record waiting and abandoned v3 lock requests.
 ///
-/// Members write these records with ordinary `Set` commands, so the store cannot protect this
-/// directory as it does the other reserved keys. Instead, a client's write to it is refused before
-/// it reaches the Raft log.
+/// A client's write here must be refused before it reaches the Raft log. The store cannot tell it
+/// from a member's write, because both are ordinary `Set` commands.
 pub(crate) const WITHDRAWN: &str = "/_etcd/withdrawn";
 
 /// The parent directory of all reserved keys.
 pub(crate) const ETCD: &str = "/_etcd";
 
-/// Returns the reserved key that a client's command would change, if any. The reserved keys are
-/// `/_etcd` and everything at or below [`MACHINES`] or [`CONFIG`]. Only membership commands may
-/// write them.
+/// Returns the reserved key that a client's command would change, if any.
+///
+/// The directory `/_etcd` itself is reserved, as are the subtrees [`MACHINES`] and [`CONFIG`]. Only
+/// membership commands are allowed to write them.
 pub(crate) fn reserved_path(command: &Command) -> Option<&Path> {
     find_changed(command, is_reserved)
 }
@@ -34,9 +34,8 @@ pub(crate) fn withdrawn_path(command: &Command) -> Option<&Path> {
     find_changed(command, |path, _| is_at_or_below(path.text(), WITHDRAWN))
 }
 
-/// Returns the first key changed by `command` for which `matches(key, made_below)` is true.
-/// `made_below` is set for `CreateInOrder`, which creates a child of the key instead of writing the
-/// key itself.
+/// Returns the first key that `command` changes and that `matches` accepts. The second argument of
+/// `matches` is true if the command creates a child of the key, instead of writing the key itself.
 fn find_changed(command: &Command, matches: fn(&Path, bool) -> bool) -> Option<&Path> {
     if let Command::Once { command, .. } | Command::Checked { command, .. } = command {
         return find_changed(command, matches);

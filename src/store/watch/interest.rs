@@ -26,13 +26,7 @@ impl Interest {
             || event.removed.binary_search(&self.path).is_ok()
     }
 
-    /// Returns whether `caller` may see a matching event, which is so in any of these cases:
-    ///
-    /// - The caller may read the event's key.
-    /// - The event is for a directory, and the caller may read the keys below it. This does not
-    ///   apply if the directory replaced a file, because the event would reveal the file's value.
-    /// - The event removes a directory that contained the watched key, and the caller may read the
-    ///   watched key or the keys below it.
+    /// Returns whether `caller` has permission to see `event`, which matches this watch.
     pub(crate) fn is_visible_to<'a>(
         &self,
         caller: impl Into<Subject<'a>>,
@@ -41,10 +35,13 @@ impl Interest {
     ) -> bool {
         let caller: Subject<'_> = caller.into();
         let may_read = |path: &Path| rules.allows(caller, Need::Read, path.text());
+        // To see a change to a directory, it is enough to have read access to the keys below it.
         let may_list =
             |path: &Path| may_read(path) || rules.allows_below(caller, Need::Read, path.text());
+        // That is not enough if the directory replaced a file, whose value the event would reveal.
         let before = event.prev_node.as_ref();
         let has_value = before.is_some_and(|before| before.value.is_some());
+        // The last case covers the removal of a directory that contained the watched key.
         may_read(&event.node.path)
             || event.node.directory && !has_value && may_list(&event.node.path)
             || event.removed.binary_search(&self.path).is_ok() && may_list(&self.path)

@@ -121,8 +121,10 @@ impl<T> WatcherIndex<T> {
 }
 
 /// Returns the ancestor directories on which a recursive watch sees changes to `key`, nearest
-/// first. Stops at a path component that starts with `_`, because such a component hides the key
-/// from all directories above it.
+/// first.
+///
+/// A name that starts with `_` is hidden from the directories above it. For example, `/a/_b/c` is
+/// visible from `/a/_b`, but not from `/a` or `/`.
 fn visible_from(key: &Path) -> impl Iterator<Item = &str> {
     let text = key.prefix();
     text.rmatch_indices('/')

@@ -27,7 +27,7 @@ seed_tests=(every_seed_holds the_bugs_of_hosts_are_caught)
 # Optimized like the packages, but without LTO. In one codegen unit, so that counts of instructions do not depend on how the
 # modules are partitioned.
 export CARGO_PROFILE_RELEASE_OPT_LEVEL=3 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1
-# The allocator of rustc, whose heap has gigabytes, uses huge pages and keeps them.
+# Extend the setting of .cargo/config.toml, so that rustc also keeps the pages that it has freed.
 export MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1,narenas:1
 
 # count_build_jobs: print the number of compilers for the release build and for the debug build. A whole run has both at

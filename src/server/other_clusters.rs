@@ -190,8 +190,11 @@ impl OtherClusters {
             // Joining the other cluster discards this member's data. Check `may_yield` again after
             // the two requests, because a client might have written a key meanwhile.
             if self.may_yield()
-                && self.wait_for_state(address, PeerState::Member(caller.cluster)).await
-                && let Ok(DryRun::Accepted) = dry_run_join(&self.access, &self.spec, std::slice::from_ref(address)).await
+                && self
+                    .wait_for_state(address, PeerState::Member(caller.cluster))
+                    .await
+                && let Ok(DryRun::Accepted) =
+                    dry_run_join(&self.access, &self.spec, std::slice::from_ref(address)).await
                 && self.may_yield()
             {
                 return Some(Failure::Other(format!(

@@ -21,9 +21,11 @@ use crate::host::stderr::{self, escape_controls};
 /// The timeout for one check of whether this host is drained.
 pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The timeout of a long poll for drain changes. The daemon normally responds within 30 s.
+/// The time after which a long poll for drain changes is assumed to be lost. The daemon normally
+/// responds within 30 s.
 ///
-/// The timeout restarts whenever [`DrainWatch::confirm`] reports that the drains are unchanged.
+/// The timer restarts whenever [`DrainWatch::confirm`] reports that the drains are unchanged,
+/// because then no change has been missed.
 const POLL_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// The delay before retrying a failed request. It is also the minimum interval between two checks
@@ -83,10 +85,11 @@ pub(crate) struct DrainWatch {
     /// The name of this host, once it is known. The mutex also lets only one drain check run at a
     /// time, so that an older result cannot replace a newer result.
     name: Mutex<Option<String>>,
-    /// The revision at which any host's drain last changed, as passed to [`Self::confirm`]. While
-    /// it stays the same, this host's drain state need not be read again.
+    /// The revision of the latest drain change in the fleet, as reported by the local daemon.
+    /// Receiving the same revision again confirms that `state` is still current.
     confirmations: watch::Sender<u64>,
-    /// A guard that prints the "drain has no effect" warning only once. `None` suppresses the warning.
+    /// The record of whether the "drain has no effect" warning was printed, so that it appears only
+    /// once. `None` disables the warning.
     warning: Option<Once>,
 }
 
@@ -94,8 +97,8 @@ pub(crate) struct DrainWatch {
 enum Checked {
     ByDaemon(HostDrains),
     ByOtherMember(HostDrains),
-    /// Drains are ignored. Either the cluster does not support them for this client, or the local
-    /// daemon belongs to another cluster.
+    /// The host is treated as not drained. Either the request failed with a permanent error, or the
+    /// local daemon belongs to another cluster.
     Inapplicable,
     /// Drains cannot be checked, because the server cannot tell which host the request comes from.
     /// Holds the error message.
@@ -158,8 +161,8 @@ impl Daemon {
             }
         };
 
-        // Retry through all endpoints. Include the local daemon although it has just failed: if it
-        // is a standby that cannot forward requests, it can still respond with a redirect.
+        // Retry with all endpoints, even the local daemon that has just failed. That daemon could
+        // be a standby, which can still redirect a request that it cannot forward.
         self.fetch_by_name(name, &members).await.or(Err(error))
     }
 
@@ -266,7 +269,7 @@ impl DrainWatch {
     }
 
     /// Tells this watcher the revision at which any host's drain last changed. If that revision is
-    /// new, the watcher rereads this host's drain state. Otherwise it postpones the next read.
+    /// new to the watcher, it rereads this host's drain state.
     ///
     /// Pass only a revision just received from the daemon, because an old one could hide a new
     /// drain.
@@ -337,7 +340,7 @@ impl DrainWatch {
                 // The local daemon is unreachable, but this process can work without it. Assume
                 // that the host is not drained, so that the process can carry on.
                 Err(_) if daemon.is_optional && self.state() == HostState::Unknown => {
-                    // `Self::check` must not assume this, because its timeout can be too short to
+                    // Keep this fallback out of `Self::check`, whose timeout can be too short to
                     // tell a slow daemon from an unreachable one.
                     self.state.send_replace(HostState::Active);
                 }
@@ -348,11 +351,11 @@ impl DrainWatch {
 
     /// Long-polls the daemon until the host's drains might have changed since `revision`.
     ///
-    /// Set `expects_confirmations` if [`Self::confirm`] is being called regularly. The poll can
-    /// then stay open for minutes.
+    /// Set `expects_confirmations` if `confirm` is being called regularly. Those calls reveal a
+    /// change even if the poll's response is lost, so the poll can safely stay open for minutes.
     async fn wait_for_change(&self, daemon: &Client, revision: u64, expects_confirmations: bool) {
-        // The poll's response can get lost. So also stop waiting if `confirm` reports a newer
-        // revision, or is not called for `POLL_TIMEOUT`.
+        // The long poll's response can get lost, so use calls to `confirm` as a fallback. Stop
+        // waiting if a call brings a newer revision, or if no call comes within `POLL_TIMEOUT`.
         let mut confirmations = self.confirmations.subscribe();
         let confirming = async {
             while timeout(POLL_TIMEOUT, confirmations.changed()).await.is_ok() {

@@ -72,7 +72,7 @@ impl UnitState {
         self.started_at > earlier.started_at
     }
 
-    /// Returns whether the unit has ended, and no job is about to start it.
+    /// Returns whether the unit has ended and has no queued job.
     pub(crate) fn is_stopped(&self) -> bool {
         matches!(self.active_state.as_str(), "inactive" | "failed") && !self.has_job
     }

@@ -32,7 +32,8 @@ pub(super) enum AnnouncerInput {
     Stopping,
 }
 
-/// A function that fetches the cluster's member list, or returns why no member responds.
+/// A callback that updates the client's list of members before the announcer's first request. On
+/// failure, it returns the error message.
 pub(super) type Connect<'a> = &'a dyn Fn() -> LocalBoxFuture<'a, Result<(), String>>;
 
 #[derive(Clone, Copy)]
@@ -205,8 +206,8 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             let is_removed = removal.await;
             self.removal = None;
 
-            // A new watch needs the current store index. Stop renewing through the local daemon, so
-            // that the next renewal reads the key and learns that index.
+            // Make the next renewal bypass the local daemon's batch. A direct renewal reads the
+            // current store index, which is needed to start a new watch.
             self.sharing.end();
             if is_removed {
                 sleep_until(self.next_reaction).await;
@@ -359,13 +360,13 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         Ok(())
     }
 
-    /// Fails if the host is drained, or if its drain state is unknown. Uses the last known state if
-    /// the cluster is reachable but the current state cannot be fetched.
+    /// Fails unless the host is known to be active (not drained). Falls back to the last known
+    /// drain state if the cluster is reachable but the current state cannot be fetched.
     async fn check_drain(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
         let limit = self.parts.entry.request_timeout();
         let mut checked = self.parts.drain.check(limit).await;
-        // Before retrying, test the connection by reading the service's key. If that fails too,
-        // return its error.
+        // If the drain check failed, read the service's key to test whether the cluster is
+        // reachable. If so, retry the check once.
         if checked.is_err() {
             keyspace.read().await?;
             checked = self.parts.drain.check(limit).await;

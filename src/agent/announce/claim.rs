@@ -4,12 +4,14 @@
 //! key belongs to the announcer that wrote it last, and the other neither renews nor removes it.
 
 /// The minimum amount by which a restore from backup is assumed to advance the v2 index or v3
-/// revision. After a restore, a write that is this far behind probably came from the backup.
+/// revision.
 ///
-/// In a busy cluster that guess can be wrong. The key's real announcer then rewrites it at once.
+/// After a restore, a key written at least this far below the current index is assumed to come from
+/// the backup, and to have no owner. A busy cluster can make that guess wrong, but a running
+/// announcer recreates its key if the key is removed by mistake.
 const RESTORE_JUMP_MIN: u64 = crate::fleet::RESTORE_REVISIONS_PER_SECOND;
 
-/// The state of the announced key at a read: whether it exists, and who wrote it.
+/// The result of reading the announced key: whether it exists, and who wrote it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
     Missing,
@@ -30,8 +32,8 @@ pub(crate) enum Found {
 pub(super) struct StorePosition {
     pub(super) cluster_id: Option<String>,
     pub(super) index: u64,
-    /// The index of the key's last write, if another announcer made that write with the same value.
-    /// Used to recognize a write that was restored from a backup.
+    /// The index of the key's last write, if another announcer wrote it with this announcer's
+    /// value. Used to recognize a write that was restored from a backup.
     pub(super) shared_write: Option<u64>,
 }
 
@@ -44,10 +46,13 @@ impl StorePosition {
     /// announced key. That version looks like another announcer's write, but nobody renews it.
     pub(super) fn is_revived_since(&self, earlier: &Self) -> bool {
         // A restore makes the index jump ahead, so assume that a write far below the current index
-        // came from the backup. `earlier.index` is no guide, because it may come from an empty
-        // cluster that ran before the restore.
+        // came from the backup.
+        //
+        // Do not use `earlier.index` as the cutoff. It could come from an empty cluster that ran
+        // before the restore, and so be lower than the indexes in the backup.
         let within_jump = self.index.saturating_sub(RESTORE_JUMP_MIN);
-        // Exclude a write already seen at `earlier`, because its announcer may still be running.
+        // Return false if the restore left the key unchanged, because the announcer that wrote the
+        // key might still be renewing it.
         self.is_restored_since(earlier)
             && self.shared_write != earlier.shared_write
             && self.shared_write.is_some_and(|write| write <= within_jump)
@@ -61,19 +66,20 @@ pub(crate) enum Action {
     Remove,
 }
 
-/// The state from which an announcer decides whether to take ownership of its key.
+/// An announcer's record of who owns its key. The announcer uses it to decide whether to write the
+/// key or leave it to another announcer.
 #[derive(Debug, Default)]
 pub(crate) struct Claim {
     /// Whether this announcer has written the key since the service became healthy.
     is_made: bool,
-    /// An estimate of the full TTL, in seconds, while another announcer owns the key. It is the
-    /// highest remaining TTL seen so far.
+    /// The highest remaining TTL seen on the key while another announcer owns it, in seconds. If
+    /// the TTL falls to half of this value, the other announcer is presumed dead.
     shared_ttl: u64,
 }
 
 impl Claim {
-    /// Returns whether this announcer has written the key. That write takes the key over from any
-    /// previous announcer, so it must precede the first renewal.
+    /// Returns whether this announcer has written the key. An announcer must write the key before
+    /// it starts renewing it, to take the key over from any previous announcer.
     pub(crate) fn is_made(&self) -> bool {
         self.is_made
     }

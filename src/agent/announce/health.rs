@@ -46,7 +46,8 @@ pub(crate) struct Thresholds {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckIntervals {
     pub(crate) regular: Duration,
-    /// The delay before the next check while the service is withdrawn and its last check has failed.
+    /// The interval while the service is marked as failing. As soon as one check passes, `regular`
+    /// applies again.
     pub(crate) withdrawn: Duration,
 }
 

@@ -88,7 +88,8 @@ pub(super) trait Keyspace<'a>: Sized {
     fn sighting(&self) -> StorePosition;
 
     /// Returns an upper bound on the index or revision at which the key was last written or
-    /// removed. After a read of the key, it can be as high as the store's index at that read.
+    /// removed. The bound is not always exact, because a read can set it to the current index of
+    /// the whole store.
     fn changed_at(&self) -> u64;
 
     fn client(&self) -> &Arc<Client>;

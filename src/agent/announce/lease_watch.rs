@@ -16,18 +16,19 @@ use super::keyspace::Entry;
 use super::withhold::{Lease, list_leases};
 use crate::fleet::rollout::matches_service_name;
 
-/// The polling interval for the files with which hooks keep a service unannounced. Used only if
-/// inotify is not available.
+/// The interval between checks of whether a hook has suspended the service's announcement. Used
+/// only if inotify is not available.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A watch on the local files with which hooks keep one service unannounced during a change.
 pub(super) struct LeaseWatch<'a> {
-    /// The directory of the files with which hooks suspend announcements, or `None` on a host
-    /// without a daemon.
+    /// The directory in which a hook writes a file to suspend a service's announcement. `None` on a
+    /// host without a daemon.
     directory: Option<PathBuf>,
     entry: Entry<'a>,
     unit: Option<&'a str>,
-    /// The inotify descriptor, or `None` if the user has reached the limit on inotify instances.
+    /// The inotify descriptor. `None` if it could not be created, for example because of the
+    /// kernel's limit on inotify instances. The directory is then polled instead.
     inotify: Option<Receiver>,
 }
 

@@ -64,8 +64,8 @@ pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// The timeout for removing the key on shutdown. After the timeout, the key is left to expire.
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The extra time for which a stopping announcer tries to remove its key, if the cluster is
-/// unreachable during a rollout turn.
+/// The time added to `STOP_TIMEOUT` during a rollout turn, so that a stopping announcer can wait
+/// out a cluster outage and still remove its key.
 ///
 /// Load balancers keep sending traffic while the key exists. Waiting keeps the service up for that
 /// traffic, because systemd stops the service only after its announcer has exited.
@@ -76,7 +76,8 @@ pub(crate) struct Service<'a> {
     pub(crate) check: Option<Check<'a>>,
     pub(crate) intervals: CheckIntervals,
     pub(crate) thresholds: Thresholds,
-    /// The systemd unit whose state shows whether the service was stopped or has crashed.
+    /// The service's systemd unit. The announcer checks the unit's state to distinguish a requested
+    /// stop from a crash.
     pub(crate) unit: Option<&'a str>,
     /// Whether other instances can replace this instance. `None` lets the cluster infer it.
     pub(crate) redundant: Option<bool>,

@@ -22,7 +22,7 @@ pub(crate) enum Kind {
     Boolean,
     /// A duration in seconds, within the range [`SECONDS`].
     Seconds,
-    /// A delay in seconds, within the range [`DELAYS`].
+    /// A duration in seconds, within the range [`DELAYS`]. Unlike `Seconds`, it can be zero.
     Delay,
     /// A count of health checks, within the range [`CHECKS`].
     Checks,

@@ -36,8 +36,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 const RETRY_AFTER: Duration = Duration::from_millis(250);
 
-/// The kind of change to a service's key: the announcer either wrote the key (`Return`) or removed
-/// it.
+/// The announcer's change to a service's key: a write (`Return`) or a removal (`Withdrawal`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Transition {
     Return,
@@ -60,16 +59,16 @@ pub(super) struct Settling<'a> {
     entry: Entry<'a>,
     status: &'a AnnouncerStatus<'a>,
     change: watch::Sender<Option<UnsettledChange>>,
-    /// The time at which the timeout for load balancers ([`FOLLOWER_STOP_TIMEOUT`]) last started.
+    /// The start of the wait for load balancers, from which [`FOLLOWER_STOP_TIMEOUT`] is measured.
     ///
-    /// The timeout restarts when the announced key changes. It also restarts while the cluster
-    /// cannot report the load balancers' progress, so that an outage does not use it up.
+    /// It is reset when the announced key changes. It is also reset while the cluster cannot report
+    /// the load balancers' progress, so that an outage does not use up the timeout.
     follower_wait_started: Cell<Instant>,
     /// Whether the announcer has stopped waiting for load balancers' hooks to apply the key change.
     /// Only the `stop-delay` is then left to wait for.
     is_confirmed: Cell<bool>,
-    /// Whether all hooks that the announcer still waits for are failing. If so, `wait_before_exit`
-    /// stops waiting for them.
+    /// Whether the announcer is waiting only for hooks that are failing. If so, `wait_before_exit`
+    /// gives up on them.
     is_stuck: watch::Sender<bool>,
 }
 
@@ -90,8 +89,8 @@ impl<'a> Settling<'a> {
         }
     }
 
-    /// Starts waiting for load balancers' hooks to apply the write or removal of the announced key
-    /// at `index`. Replaces any earlier wait.
+    /// Starts waiting for load balancers to catch up after the announced key was written or
+    /// removed. `index` is the store index or revision of that change. Replaces any earlier wait.
     pub(super) fn begin(&self, transition: Transition, index: u64) {
         let made_at = Instant::now();
         self.follower_wait_started.set(made_at);
@@ -138,7 +137,8 @@ impl<'a> Settling<'a> {
             return;
         };
 
-        // Wait until the hooks have applied the key's removal, or only failing hooks are left.
+        // Wait until each hook that watches the key, typically for a load balancer, has applied the
+        // key's removal. Stop waiting if all remaining hooks are failing.
         let mut changes = self.change.subscribe();
         let mut is_stuck = self.is_stuck.subscribe();
         tokio::select! {
@@ -240,11 +240,11 @@ impl<'a> Settling<'a> {
     }
 }
 
-/// Picks the hook to name in the announcer's "waiting for ..." status, from those that have yet to
-/// apply the change of the announced key.
+/// Picks the hook to name in the announcer's "waiting for ..." status, from those that have not yet
+/// applied the announcement or withdrawal.
 ///
 /// Picks a failing hook only if there is nothing else to wait for. Drains, reboots and rollouts
-/// take that as the sign that all working hooks are done.
+/// rely on this order: a failing hook in the status tells them that all working hooks are done.
 pub(crate) fn select_awaited(
     progress: &FollowerProgress,
     has_delay_passed: bool,

@@ -74,8 +74,8 @@ impl Withholding {
     /// Writes the file that tells announcers not to announce the selected services. Replaces any
     /// earlier file of this hook.
     ///
-    /// Even an empty `selection` has an effect: while the file exists, an announcer that is
-    /// shutting down tries for longer to remove its key.
+    /// The file also signals that a turn is in progress, even if `selection` is empty. An announcer
+    /// that shuts down during a turn tries for longer to remove its key.
     ///
     /// # Errors
     ///
@@ -149,8 +149,8 @@ pub(crate) fn is_supported_by(service: &Item) -> bool {
     service.announcer.is_some()
 }
 
-/// Returns the directory in which a hook writes a file (`LeaseFile`) to make announcers withdraw
-/// their services. The path is derived from the local daemon's socket path.
+/// Returns the directory for `LeaseFile`s, which hooks write to make announcers withdraw services.
+/// The directory depends on the path of the local daemon's socket.
 pub(super) fn find_directory(client: &Client) -> Option<PathBuf> {
     // Do not require the socket to exist, because the daemon may be restarting.
     let socket = client
@@ -291,7 +291,6 @@ fn is_protected(file: &fs::Metadata) -> bool {
     has_trusted_owner && file.mode() & 0o022 == 0
 }
 
-/// Returns whether a file was last modified before this boot.
 fn predates_boot(file: &fs::Metadata) -> bool {
     // Compare the file's age with the uptime. Boot IDs would not work in a container, where
     // sandboxed systemd units see a different boot ID than other units.

@@ -16,9 +16,11 @@ pub(crate) enum Coverage {
     /// The descendants of the watched v3 key are readable, but the key itself is not. This is
     /// normal for a user whose permission is for the prefix `key/`.
     Prefix,
-    /// The hook reads only the descendants of the watched v3 key, although the key is readable too.
-    /// One range for both `/a` and `/a/` would include siblings such as `/a-b`, which the user is
-    /// not allowed to read.
+    /// The watched v3 key and its descendants are both readable, but the hook reads only the
+    /// descendants.
+    ///
+    /// A hook reads a single byte range. A range that covers both `/a` and `/a/...` would also
+    /// cover siblings such as `/a-b`, which the user is not allowed to read.
     Below,
     /// Only the watched v3 key is readable, without its descendants.
     Own,

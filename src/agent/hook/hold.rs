@@ -45,16 +45,17 @@ pub(super) fn report(
 ) {
     let before = notify.update(name, |status| {
         if hold.is_some() {
-            // The cluster was replaced, and the index refers to the old one.
+            // The hook is paused because its cluster was replaced. Clear the store index, which is
+            // valid only in the old cluster.
             status.index = None;
         }
         std::mem::replace(&mut status.held, hold.cloned())
     });
 
     let Some(hold) = hold else {
-        // The hook is not paused, so the marker file from `etcdctl hook accept` is no longer
-        // needed. Ignore errors: a leftover marker is harmless, because it approves only the
-        // cluster that it names.
+        // The hook is not paused, so remove the file that `etcdctl hook accept` writes to resume
+        // it. Ignore errors: the file holds a cluster ID, so a leftover file cannot resume the hook
+        // on a different cluster.
         let _ = fs::remove_file(state.with_extension(ACCEPT));
         if before.is_some() {
             print(Some(name), "no longer held; following the cluster");

@@ -109,8 +109,9 @@ impl Drop for Lookout {
 }
 
 impl Reporter {
-    /// Periodically searches for misplaced keys while the hook finds none, and warns about a match.
-    /// For a hook on `/app`, tries `app` and the other keyspace (v2 or v3).
+    /// Warns if the hook's keys seem to have been written in the wrong place. Searches periodically
+    /// for as long as the hook finds no keys. For a hook on `/app`, tries `app` and the other
+    /// keyspace (v2 or v3).
     async fn search(self, client: Arc<Client>, mut is_empty: watch::Receiver<bool>) {
         while is_empty.wait_for(|is_empty| *is_empty).await.is_ok() {
             let mut backoff = Backoff::new(SEARCH_AFTER, SEARCH_AFTER_MAX);

@@ -31,14 +31,15 @@ pub(super) struct Notify {
     hooks: RefCell<Statuses>,
     /// The hooks whose status files are out of date.
     changed: RefCell<BTreeSet<String>>,
-    /// The directory of the status files; none for `exec-watch`.
+    /// The directory of the hooks' status files. `None` for `etcdctl exec-watch`, which writes no
+    /// status files.
     directory: Option<PathBuf>,
     /// The last status line sent to systemd, kept so that an unchanged line is not sent again.
     sent: RefCell<String>,
     /// The publisher that sends the hooks' status to this host's daemon; `None` for `exec-watch`.
     publisher: Option<Publisher>,
-    /// A wakeup that publishes the hooks' status ahead of the regular interval, for example when an
-    /// announcer is waiting for a hook.
+    /// A signal that makes `maintain` report the hooks' status without waiting for the regular
+    /// interval.
     urgent_change: tokio::sync::Notify,
 }
 
@@ -118,7 +119,8 @@ impl Notify {
         self.urgent_change.notify_one();
     }
 
-    /// Removes the status of a hook that no longer exists.
+    /// Removes the status of a deleted hook. The readiness notification to systemd no longer waits
+    /// for that hook.
     pub(super) fn remove(&self, name: &str) {
         self.hooks.borrow_mut().remove(name);
         self.changed.borrow_mut().insert(String::from(name));
@@ -171,8 +173,8 @@ impl Notify {
             return;
         };
 
-        // Take over another process's status file now, while this process holds the hook's lock.
-        // The lock may be released before the next periodic report.
+        // Only the lock's holder is allowed to overwrite another process's status file. Do so now,
+        // because the lock might be released before the next periodic report.
         let path = directory.join(format!("{name}{EXTENSION}"));
         let is_foreign = status::read(&path).is_some_and(|status| status.is_foreign());
         if is_foreign && let Some(status) = self.hooks.borrow().get(name) {
@@ -191,8 +193,8 @@ impl Notify {
         let mut items = status::to_items(&hooks);
         let to_path = |name: &str| directory.join(format!("{name}{EXTENSION}"));
 
-        // If another running process wrote a hook's status file, overwrite the file only if this
-        // process holds the hook's lock.
+        // Leave a status file alone if another running process wrote it and this process does not
+        // hold the hook's lock.
         let is_foreign = |name: &str| {
             !hooks.get(name).is_some_and(|hook| hook.has_lock)
                 && status::read(&to_path(name)).is_some_and(|status| status.is_foreign())

@@ -53,7 +53,7 @@ pub(crate) enum OnFailure {
     Unset,
     /// Print the failure and continue.
     Continue,
-    /// End the watch with the command's exit code, without recording the change as handled.
+    /// Stop the hook with the failed command's exit code. The change is not recorded as handled.
     Stop,
 }
 
@@ -106,12 +106,12 @@ impl HookPlan {
         Ok(Self::Events(Plan::from_hook(name, hook, spec, state)))
     }
 
-    /// Returns the plan to start the hook with.
     pub(crate) fn for_run(&self, directory: &Path, state: &Path) -> Self {
         let mut plan = self.clone();
 
-        // For a hook that is defined in a key, inherit the rollout and rollback settings of its
-        // last working definition. They then protect even an edit that removes them.
+        // If the hook is defined in a key, inherit `rollout` and `on-failure: rollback` from its
+        // last working definition. An edit that removes these settings is thus still applied in
+        // turns, and rolled back if it fails.
         if let Self::State(present) = &mut plan
             && let Some(hook) = present.read_previous_version()
             && let Ok(Self::State(previous)) = Self::new(&present.name, &hook, directory, state)

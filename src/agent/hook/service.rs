@@ -174,7 +174,8 @@ struct RunningHook {
 impl RunningHook {
     /// Asks the hook to stop, because it was removed or is replaced by the `next` version.
     fn stop(&self, next: Option<&Hook>) {
-        // The next version can take over a change in progress if it writes all of the same files.
+        // The next version can take over a change in progress only if it writes every file that the
+        // running version writes.
         let can_hand_over = next.is_some_and(|next| {
             let writes = |dest| next.templates.iter().any(|template| &template.dest == dest);
             next.is_by_state()
@@ -184,8 +185,8 @@ impl RunningHook {
                     .iter()
                     .all(|template| writes(&template.dest))
         });
-        // Without such a handover, a state hook that is defined in a key must finish its change or
-        // rollback before it stops.
+        // Let the hook finish its current change or rollback, unless `next` can continue that work.
+        // This applies only to state hooks that are defined in a key.
         let must_finish = self.hook.source.is_some() && self.hook.is_by_state() && !can_hand_over;
 
         let stage = if must_finish {
@@ -205,8 +206,8 @@ struct Service {
     /// that hook ends with an error.
     is_single: bool,
     connection: Connection,
-    /// The connection for hooks that are defined in keys. It uses only endpoints at which the
-    /// server is authenticated.
+    /// The connection for hooks that are defined in keys. It uses only endpoints that prove the
+    /// server's identity: the Unix socket, or TLS with a CA.
     verified: Connection,
     key_hooks: KeyHooks,
     notify: Rc<Notify>,
@@ -272,8 +273,10 @@ impl Service {
         }
     }
 
-    /// Updates the status of each hook that is defined in a key, and the `hooks-from` status, which
-    /// shows whether those definitions can be loaded.
+    /// Updates the status of each running hook that is defined in a key.
+    ///
+    /// Also updates the status entry named `hooks-from`, which shows whether hook definitions can
+    /// be loaded from keys.
     fn report_key_hooks(&mut self) {
         if self.set.names.is_some() {
             return;
@@ -310,7 +313,8 @@ impl Service {
 
         if !self.running.contains_key(&name) && (is_local || source.is_some()) {
             // Reuse `progress` from the last status file, because it lists the hook's watched keys.
-            // The cluster needs that list to tell which key changes this broken hook is missing.
+            // The cluster needs that list to tell which key changes this broken hook has not
+            // applied.
             let path = self.set.state.join(format!("{name}{}", status::EXTENSION));
             self.notify.update(&name, |status| {
                 status.directory = std::path::absolute(&self.set.directory).ok();

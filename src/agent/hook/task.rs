@@ -62,9 +62,9 @@ impl HookTask {
 
             let may_restart = self.is_from_key && *self.stage.borrow() == Stage::Running;
             match ended {
-                // The hook has exited so that this loop restarts it with edited rollout or rollback
-                // settings. It might no longer belong to its old rollout, so wake the task that
-                // unregisters this host from unused rollouts.
+                // The hook exited because its rollout or rollback settings were edited, and this
+                // loop will restart it. Wake the task that unregisters this host from obsolete
+                // rollouts, in case the hook has left its old rollout.
                 Ok(0) if may_restart => self.leaving.notify_one(),
 
                 Err(error) if !self.is_single => {

@@ -184,16 +184,18 @@ pub(super) fn to_index(revision: i64) -> u64 {
     revision.try_into().unwrap_or(0)
 }
 
-/// Returns the widest range of the watched keys that the user is allowed to read. If nothing is
-/// readable, returns the range of the watched key's descendants.
+/// Chooses the key range to read, according to the user's permissions. The returned `Coverage` says
+/// which of the watched keys the range includes.
+///
+/// A lack of permission is not an error here, so reading the returned range can still be denied.
 async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest, Coverage), Error> {
     let [exact, below] = to_ranges(subject);
     if !subject.recursive {
         return Ok((exact, Coverage::Whole));
     }
 
-    // Try the key together with its descendants. For `/a`, this range also contains siblings such
-    // as `/a-b`, so permission for `/a` and the prefix `/a/` is not enough.
+    // Prefer a single range that covers both the key and its descendants. For `/a`, that range also
+    // contains siblings such as `/a-b`, so the user needs permission to read those too.
     let whole = RangeRequest {
         key: exact.key.clone(),
         ..below.clone()
@@ -202,7 +204,8 @@ async fn find_range(client: &Client, subject: &Subject) -> Result<(RangeRequest,
         return Ok((whole, Coverage::Whole));
     }
 
-    // Fall back to only the descendants, or else to only the key.
+    // The user cannot read the combined range, so choose one part. Return the key's own range if it
+    // is the only readable part. Otherwise, return the range of the descendants.
     Ok(
         match (
             may_read(client, &below).await?,
@@ -263,15 +266,15 @@ async fn wait_for_permission_change(
                     message: String::from("the permissions of the user have changed"),
                 };
             }
-            // The user can read all that a hook normally needs, so stop polling and never return.
+            // Stop polling and never return, because the user already has enough permissions.
             Ok(_) if !known.is_partial() => return std::future::pending().await,
             Ok(_) | Err(_) => {}
         }
     }
 }
 
-/// A watch on a hook's v3 keys. In the `Starting` state, it finds out which key range the hook's
-/// user may read, and it then watches only that range.
+/// A watch on a hook's v3 keys, limited to the range that the hook's user is allowed to read. That
+/// range is determined in the `Starting` state.
 pub(super) enum RangeWatch {
     Starting(BoxFuture<'static, Result<Self, Error>>),
     Running(Box<RunningWatch>),
@@ -300,8 +303,11 @@ impl RunningWatch {
             error = &mut self.outdated => return Err(error),
         };
 
-        // If a new permission could make more keys readable, start polling for one. This watch
-        // would miss those keys, because its range stays the same even after it reconnects.
+        // If the user cannot read all of the hook's keys, poll for permission changes. The watch's
+        // range is fixed, even across reconnects, so it would miss keys that become readable.
+        //
+        // Being allowed to read `key/...` but not `key` itself (`Coverage::Prefix`) is normal.
+        // Instead of polling in that case, check once each time the watch resumes.
         let is_resumed_prefix = self.coverage == Coverage::Prefix && self.is_continuous();
         let may_widen = self.coverage.is_partial() || is_resumed_prefix;
         if may_widen && matches!(event, WatchEvent::Established { .. }) {

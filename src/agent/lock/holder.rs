@@ -39,7 +39,7 @@ pub(crate) const DRAIN_GRACE: Duration = Duration::from_secs(30);
 /// exits without killing anything.
 const GUARD: &str = r#"trap '' HUP INT QUIT TERM USR1 USR2; read -r line || kill -s KILL -- "-$1""#;
 
-/// The command that runs while the lock is held, with all processes in its process group.
+/// The process group of the command that runs while the lock is held.
 pub(super) struct Holder {
     group: Pid,
     terminal: Option<Terminal>,

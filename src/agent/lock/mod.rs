@@ -40,8 +40,9 @@ pub(crate) use tie::{Contender, Turn};
 /// The offset that is added to a fatal signal's number to form the exit code, as in a shell.
 pub(crate) const CODE_SIGNALLED: i32 = 128;
 
-/// How long a process that is interrupted while joining the lock's queue waits for its key to be
-/// created, so that it can remove the key. A leftover key would block the lock until it expires.
+/// The maximum wait for the cluster's response if a signal arrives while this process is adding its
+/// key to the lock's queue. Waiting lets the process remove the key, which would otherwise block
+/// the lock until its TTL expires.
 const CREATE_GRACE: Duration = Duration::from_secs(2);
 
 /// The time allowed, once the lock is granted, for finding out whether this host is drained. A

@@ -43,8 +43,8 @@ pub(super) struct QueueNode<'c> {
     key: String,
     /// The node's value, which is unique to this process.
     value: String,
-    /// The new value that renewals try to write to the node. It replaces `value` once the write is
-    /// confirmed.
+    /// A replacement for `value` that the cluster has not confirmed yet. Every renewal retries the
+    /// write. Set when this process lets another process take the lock first.
     unconfirmed: Option<String>,
     /// Whether the server supports TTL-only refreshes, which succeed even while an alarm blocks writes.
     can_refresh: bool,
@@ -138,9 +138,9 @@ impl<'c> QueueNode<'c> {
 
         loop {
             if now() >= self.renew_at {
-                // Give `renew` time to try. It gives up shortly before `deadline`, which can
-                // already be close if an election delayed the key's creation. Extending the
-                // deadline is safe, because the lock is not held yet.
+                // Extend `deadline`, so that `renew` does not time out at once. The deadline can
+                // already be close if an election delayed the key's creation. Extending it is safe,
+                // because the lock is not held yet.
                 self.deadline = self.deadline.max(now() + self.ttl / 2);
                 self.renew().await?;
             }

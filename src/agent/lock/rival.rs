@@ -22,16 +22,16 @@ use crate::util::backoff::Backoff;
 /// lock is free too.
 const POLLING: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_secs(1));
 
-/// The timeout for reading a lock's v2 and v3 queues. It is longer than a member's own timeout for
-/// a request during a leader election.
+/// The timeout for reading a lock's queues. It exceeds a member's base request timeout of 5 s, so
+/// that the member has time to respond during a leader election.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The number of consecutive failures to read the other keyspace (v2 or v3) after which the problem
 /// counts as lasting, and is shown to the user.
 const FAILURES_MAX: u32 = 5;
 
-/// A failure to read the lock's queue in the other keyspace (v3 for a v2 lock, and vice versa).
-/// That read shows whether another process holds or wants the same lock there.
+/// A failure to check whether another process holds or wants the same lock in the other keyspace
+/// (v3 for a v2 lock, and vice versa).
 #[derive(Debug, thiserror::Error)]
 enum Unread {
     /// A transient failure, such as a timeout. A retry may succeed.
@@ -44,8 +44,8 @@ enum Unread {
     /// same lock.
     #[error("{0}")]
     Hidden(String),
-    /// This client lacks permission to read the lock in the other keyspace. It could check only
-    /// other spellings of the lock's name, such as `a` for `/a`, and found no holder there.
+    /// This client lacks permission to read the v3 lock under its exact name. It could read an
+    /// alternative name, such as `a` for `/a`, and found no holder there.
     #[error("{0}")]
     PartlyHidden(String),
 }
@@ -54,8 +54,8 @@ enum Unread {
 /// (v2 or v3).
 pub(crate) struct Rivals {
     client: Arc<Client>,
-    /// The local daemon, whose socket is tried once if the other keyspace cannot be read through
-    /// the configured endpoints. `None` after that attempt.
+    /// The local daemon, used as a fallback if the configured endpoints give no access to the other
+    /// keyspace. `None` once the fallback has been tried.
     daemon: Option<LocalDaemon>,
     /// The keyspace (v2 or v3) in which this process queues for the lock. Rivals are looked up in
     /// the other keyspace.
@@ -84,12 +84,12 @@ impl Rivals {
         }
     }
 
-    /// Checks for holders and waiters of the same lock in the other keyspace (v2 or v3), with a
-    /// linearizable read. Returns the next step for `contender`, and sleeps first if that is to
-    /// wait.
+    /// Decides whether `contender` should run, wait or yield, based on a linearizable read of the
+    /// same lock in the other keyspace (v2 or v3). Sleeps before returning `Turn::Wait`.
     ///
-    /// For a v3 lock, the caller must verify between calls that the v3 API still responds.
-    /// Otherwise, an outage could be mistaken for a server without the v2 API.
+    /// If connections to the v2 API keep failing, this function assumes that the server has only
+    /// v3. An outage would look the same, so a caller with a v3 lock must check between calls that
+    /// the server still responds.
     pub(crate) async fn check(&mut self, contender: &Contender) -> Turn {
         let read = self.read_anywhere().await;
         self.failures = read.as_ref().map_or(self.failures + 1, |_| 0);
@@ -100,7 +100,8 @@ impl Rivals {
         // Decide whether to run the job, with a warning, even though the read has failed.
         let may_run_blind = match read {
             Err(Unread::PartlyHidden(_)) => true,
-            // A process that was seen there earlier could still hold the lock.
+            // Do not run the job if an earlier read found a process queued in the other keyspace.
+            // That process could still hold the lock.
             _ if self.has_seen_any => false,
             Err(Unread::Hidden(_)) => true,
             // If connections to the v2 API keep failing, assume that the server has only v3.
@@ -203,8 +204,10 @@ async fn read_v2(client: &Client, name: &str) -> Result<Vec<Contender>, Unread> 
         Err(Error::Api(error)) if [NOT_FOUND, NOT_A_DIRECTORY].contains(&error.error_code) => {
             return Ok(Vec::new());
         }
-        // The server is etcd 3 with its v2 API turned off, so nobody can hold a v2 lock. The
-        // missing index rules out oxetcd, which could still serve v2 at another endpoint.
+        // The server is etcd 3 with its v2 API turned off, so nobody can hold a v2 lock.
+        //
+        // The check of `index` rules out oxetcd, which sends `X-Etcd-Index` and could still serve
+        // v2 at another endpoint.
         Err(error) if error.fault() == Fault::Unsupported && response.index.is_none() => {
             return Ok(Vec::new());
         }
@@ -314,11 +317,14 @@ fn list_prefixes(name: &str) -> Vec<String> {
     prefixes
 }
 
-/// Returns whether `found` is the key of a process that holds or waits for the lock. Ignores a
-/// holder that has started this process, because waiting for it would deadlock.
+/// Returns whether `found` is the key of a process that holds or waits for the lock.
+///
+/// Returns false if the key belongs to an ancestor of this process, because waiting for that
+/// ancestor to release the lock would deadlock.
 fn is_contender(found: &KeyValue, prefix: &str) -> bool {
-    // A lock's key is `prefix` plus its lease ID in hex. Ordinary data and nested locks do not
-    // match.
+    // A contender's key is `prefix` plus its lease ID in hex. Require an exact match to exclude
+    // other keys below `prefix`, such as ordinary data, or the keys of lock `a/b` when checking
+    // lock `a`.
     found.lease != 0
         && found.key == format!("{prefix}{:x}", found.lease)
         && !is_inherited("ETCD_LOCK_KEY", &found.key)
@@ -327,8 +333,8 @@ fn is_contender(found: &KeyValue, prefix: &str) -> bool {
 /// Returns whether the lock's holder started this process, in which case waiting for the lock would
 /// deadlock.
 ///
-/// `holder` is the holder's key or index. A holder passes that value to its command in the
-/// environment variable named by `variable`.
+/// `holder` is the key or index that identifies the holding process. Its children inherit that
+/// value in the environment variable named by `variable`.
 fn is_inherited(variable: &str, holder: &[u8]) -> bool {
     env::var_os(variable).is_some_and(|value| value.as_encoded_bytes() == holder)
 }

@@ -13,9 +13,8 @@
 
 use crate::agent::hook::Api;
 
-/// The marker that a process writes into its lock key's value to let other processes go first, as
-/// in `after=12,34`. The IDs identify processes that want the same lock in the other keyspace (v2
-/// or v3).
+/// The prefix of a list of IDs in a lock key's value, as in `after=12,34`. The key's owner lets the
+/// listed processes go first. They hold or want the same lock in the other keyspace (v2 or v3).
 const NOTE: &str = "after=";
 
 /// The process at the head of a lock's queue in one keyspace. A v2 lock and a v3 lock of the same
@@ -34,9 +33,10 @@ pub(crate) struct Contender {
 pub(crate) enum Turn {
     Run,
     Wait,
-    /// Let the processes that want the same lock in the other keyspace (v2 or v3) go first. To tell
-    /// them, the caller must prepend this string, such as `after=12,34`, to its lock key's value.
-    /// The caller then waits.
+    /// Wait, and let the lock's contenders in the other keyspace (v2 or v3) go first.
+    ///
+    /// The string lists their IDs, as in `after=12,34`. The caller must prepend it to the value of
+    /// its own lock key, where those contenders read it.
     Yield(String),
 }
 
@@ -55,18 +55,19 @@ impl Contender {
         }
     }
 
-    /// Decides whether this process takes the lock, waits, or lets `rivals` go first. This process
-    /// is first in line in the keyspace `api`, and the rivals are first in line in the other
-    /// keyspace.
+    /// Decides whether this process takes the lock, waits, or lets `rivals` go first.
     ///
-    /// There can be several rivals, because v3 has separate queues for `a` and `/a`.
+    /// This process is first in the lock's queue in the keyspace `api`. Each rival is first in a
+    /// queue of the other keyspace. There can be several rivals, because v3 has separate queues for
+    /// the lock names `a` and `/a`.
     pub(super) fn decide(&self, api: Api, rivals: &[Self]) -> Turn {
         if rivals.iter().all(|rival| rival.after.contains(&self.id)) {
             return Turn::Run;
         }
 
         let must_yield = |rival: &Self| match api {
-            // A v2 process yields only once, so that the keyspaces alternate.
+            // A v2 process yields only if it has not yielded before. Later v3 rivals must then wait
+            // for it, so v2 and v3 take turns holding the lock.
             Api::V2 => self.after.is_empty(),
             // A v2 rival that has yielded before will not do so again, so yield to it.
             Api::V3 => !rival.after.is_empty() && !self.after.contains(&rival.id),

@@ -1,5 +1,6 @@
-//! Cleans up after a reboot, by ending the host's drain and releasing the reboot lock. Also runs if
-//! `etcdctl reboot` was killed.
+//! Cleans up after a reboot, by ending the host's drain and releasing the reboot lock.
+//! `etcd-reboot-finish.service` runs this cleanup after the boot, or when `etcdctl reboot` is
+//! killed.
 
 use std::time::{Duration, Instant};
 
@@ -28,8 +29,8 @@ pub(crate) async fn finish(session: &impl RebootSession) -> Result<(), RebootErr
     let boot = system::read_boot_id().await?;
 
     loop {
-        // `try_open` locks the file. Hold that lock for one iteration only, because `etcdctl
-        // reboot` needs it too, and this loop can run forever on an unhealthy host.
+        // `try_open` locks the file. Release the lock after each iteration, so that `etcdctl
+        // reboot` is not blocked. This loop can run forever on an unhealthy host.
         let Some(record) = PendingFile::try_open()? else {
             progress.wait_for("etcdctl reboot").await;
             continue;

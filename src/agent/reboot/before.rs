@@ -24,8 +24,8 @@ use crate::fleet::report::{DEAD, Items, NOT_RUNNING, Role};
 use crate::fleet::rollout::advice::{format_command, format_override, format_release};
 use crate::fleet::rollout::{Cause, ListedBlocker, Obstacle, OwnRecords, QueueStatus, Verdict};
 
-/// How long the first reboot attempt waits for a failing hook, such as a load balancer's, to drop
-/// this host's services. After that, the host ends its drain and tries again.
+/// The initial timeout for a drain that is blocked by a failing hook, such as a load balancer's.
+/// When the timeout expires, the host ends the drain and retries with a doubled timeout.
 const FOLLOWER_GRACE_MIN: Duration = Duration::from_secs(5);
 const FOLLOWER_GRACE_MAX: Duration = Duration::from_secs(80);
 
@@ -51,13 +51,15 @@ struct Reboot<'a, S> {
     /// The locked file that records the pending reboot, or `None` while this process does not hold the file lock.
     record: Option<PendingFile>,
     pending: Option<Pending>,
-    /// The start of the drain's timeouts: when this process first saw that the host is drained. A
-    /// cluster outage restarts the timeouts.
+    /// The time at which this process first saw the host marked as drained. The timeouts for
+    /// withdrawing the host's services and locks count from this time. It is reset after an error,
+    /// so that a cluster outage does not use up those timeouts.
     drained_at: Option<Instant>,
     /// The reason why this reboot waits in the cluster's queue, and the time at which that reason first appeared.
     queued: Option<(Obstacle, Instant)>,
-    /// The time allowed for a failing hook, such as a load balancer's, to apply the withdrawal of
-    /// this host's services. After this time, the reboot attempt is cancelled and then retried.
+    /// How long to wait for a load balancer's hook, or a similar one, to recover from a failure and
+    /// drop this host's services. After this time, the reboot attempt is cancelled and then
+    /// retried.
     follower_grace: Duration,
     progress: Progress,
 }
@@ -129,8 +131,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
 
     /// Asks the local daemon for this host's name and role.
     async fn identify(&mut self) -> Result<(), RebootFailure> {
-        // Read the lock only to check that the cluster responds. Otherwise, a daemon that is still
-        // starting and has no socket yet would be mistaken for a missing daemon.
+        // Check that the cluster responds, by reading the lock. Without this check, a daemon that
+        // is still starting and has no socket yet would be mistaken for a missing daemon.
         Lock::read(self.session.client()).await?;
 
         if let Some(daemon) = Daemon::find(self.session) {
@@ -272,10 +274,11 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
                 return Ok(Some(RebootPause::Restraint(reason)));
             }
             RebootStep::WaitFor(reason) if is_locked_out => {
-                // Leave the cluster's reboot queue if the queue cannot see what blocks this host,
-                // so as not to hold up other hosts. The queue sees only lock holders that have a
-                // host name. It misses the lock's `--max` limit, and locksmith (CoreOS's reboot
-                // manager), which records no name.
+                // Leave the reboot queue if no lock holder has a host name. The cluster then cannot
+                // tell that this host is blocked, and would keep other hosts waiting behind it.
+                //
+                // This happens if the lock's `--max` allows no holders, or if the lock was taken by
+                // locksmith (CoreOS's reboot manager), which records no name.
                 if lock.holders.iter().all(|holder| holder.name.is_none()) {
                     self.leave_queue().await?;
                 }
@@ -312,8 +315,10 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         Ok(Some(RebootPause::Nothing))
     }
 
-    /// Reports that the reboot is waiting for a failing hook, such as a load balancer's, to drop
-    /// this host's services. Cancels this attempt after `follower_grace`, unless the reboot might
+    /// Reports that a failing hook blocks the reboot, for example because its load balancer still
+    /// sends requests to this host.
+    ///
+    /// Cancels the attempt once the drain has lasted for `follower_grace`, unless the reboot might
     /// already have begun.
     async fn wait_for_failing_follower(&mut self, failure: &str) -> Result<(), RebootFailure> {
         let command = format_override(self.own.label(), None);
@@ -328,8 +333,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
             .is_some_and(|since| since.elapsed() >= self.follower_grace);
         if is_overdue && self.is_revocable() {
             self.end_attempt().await?;
-            // Wait longer next time. If the drain itself makes the hook fail, frequent attempts
-            // would make the services flap.
+            // Give the failing hook more time to recover in the next attempt. If the drain itself
+            // makes that hook fail, frequent attempts would make this host's services flap.
             self.follower_grace = FOLLOWER_GRACE_MAX.min(self.follower_grace * 2);
             self.progress
                 .show("called this attempt off, because a follower is failing; trying again");
@@ -409,8 +414,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
         if self.is_revocable()
             && let Some(pending) = &self.pending
         {
-            // Release the lock, but keep the pending-reboot file. It allows the queue entry to be
-            // cleaned up even if this process is killed.
+            // Release the lock, but keep the pending-reboot file. If this process is killed, the
+            // cleanup needs that file to remove the host from the reboot queue.
             give_back(self.session, pending).await?;
         }
 
@@ -421,8 +426,8 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     /// Removes this host's reboot request from the cluster's queue. A request that stayed queued
     /// while the host cannot reboot would hold up other hosts.
     async fn leave_queue(&mut self) -> Result<(), RebootFailure> {
-        // If this host is drained, the cluster has already granted the reboot, so there is nothing
-        // to withdraw. `self.queued` can still be set if that response was lost.
+        // Skip the call if this host is drained, because the cluster has then already granted the
+        // reboot. `self.queued` can still be set in that case, if the cluster's response was lost.
         if let (Some(daemon), Some(_), None) = (&self.daemon, &self.queued, self.drained_at) {
             daemon.leave_queue().await?;
         }
@@ -433,8 +438,9 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     /// Returns whether a local daemon has appeared since this reboot began, and should now be asked
     /// for this host's name and role.
     fn has_new_daemon(&self) -> bool {
-        // A lock holder's identity must not change, so ignore the daemon if this attempt might
-        // already hold the reboot lock (`is_revocable`).
+        // Ignore the daemon if this host might already hold the reboot lock, because the holder's
+        // name and role must not change. `is_revocable` becomes true just before the lock is
+        // requested.
         self.daemon.is_none() && !self.is_revocable() && Daemon::find(self.session).is_some()
     }
 
@@ -526,17 +532,20 @@ impl<'a, S: RebootSession> Reboot<'a, S> {
     }
 }
 
-/// Describes the rollout turn on this host that the reboot must wait for, if any. `will_ask` means
-/// that the reboot is about to enter the cluster's queue.
+/// Describes the rollout turn on this host that the reboot must wait for, if any.
+///
+/// `will_ask` is true if the host is about to ask the cluster for permission to reboot. Such
+/// requests wait in a queue.
 fn describe_turn(records: &OwnRecords, items: &Items, will_ask: bool) -> Option<String> {
-    // From cluster version 5 on, turns and reboots share that queue, so the queue itself makes the
-    // reboot wait.
+    // Do not wait here if the cluster's queue will make the reboot wait anyway. From cluster
+    // version 5 on, turns and reboots share one queue.
     if records.has_shared_queue && will_ask {
         return None;
     }
 
     let turn = if records.has_shared_queue {
-        // Wait only for a turn whose command is running.
+        // `will_ask` is false here, so the cluster's queue will not delay the reboot. Wait locally
+        // instead, but only for a turn whose command is running.
         records.running.first()?
     } else {
         records.turns.first()?

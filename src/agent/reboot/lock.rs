@@ -105,7 +105,6 @@ impl Lock {
         self.write(client, Some(set)).await
     }
 
-    /// Releases the reboot lock for `holder`.
     pub(crate) async fn release(
         mut self,
         client: &Client,

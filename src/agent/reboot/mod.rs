@@ -38,12 +38,13 @@ use crate::host::systemd;
 /// The delay before the state of the host and cluster is read again.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long to wait for the reboot lock or the reboot queue to change before rereading it.
+/// The timeout for watching the reboot lock or the reboot queue for a change.
 ///
-/// Also how long a host waits for the one ahead of it to take its turn, before asking to go first.
+/// A host that has waited this long behind another queued host also asks to overtake that host.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The timeout for the requests of one step of a reboot.
+/// The total time allowed for one step of a reboot, such as identifying this host or cancelling the
+/// reboot.
 const STEP_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The interface through which a reboot reaches the cluster and formats errors. The command that
@@ -58,7 +59,6 @@ pub(crate) trait RebootSession {
     /// request per member.
     async fn list_voters(&self, checks: bool) -> Result<Vec<Voter>, RebootFailure>;
 
-    /// Returns the text of an error, for the status line.
     fn describe(&self, error: RebootError) -> String;
 }
 

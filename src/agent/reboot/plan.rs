@@ -29,7 +29,7 @@ pub(crate) struct Voter {
     pub(crate) failure: Option<String>,
 }
 
-/// The holders and free slots of the reboot lock. `own` identifies this host.
+/// The holders and free slots of the reboot lock, together with this host's own identity.
 #[derive(Clone, Copy)]
 pub(super) struct Claim<'a> {
     pub(super) own: &'a Holder,
@@ -76,12 +76,12 @@ impl Claim<'_> {
 #[derive(Clone, Copy)]
 pub(super) struct Before<'a> {
     pub(super) claim: Claim<'a>,
-    /// The voting members and their health. Empty if this host is a worker. The list is fetched
-    /// after the reboot lock is read.
+    /// The voting members and their health, fetched after `claim` so that they are at least as
+    /// recent as the state of the reboot lock. Empty if this host is a worker.
     pub(super) voters: &'a [Voter],
     pub(super) is_forced: bool,
-    /// Whether this host's hold on the reboot lock is left over from an earlier reboot, because the
-    /// host has not yet returned to service.
+    /// Whether this host still holds the reboot lock from an earlier reboot. If so, the host keeps
+    /// the lock even while the new reboot is blocked.
     pub(super) is_inherited: bool,
     /// The reason why a reboot is not allowed now: the reboot window is closed, or a systemd
     /// inhibitor is active.

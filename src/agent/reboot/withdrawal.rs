@@ -14,12 +14,11 @@ use crate::fleet::rollout::to_service_keys;
 /// down.
 const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
 
-/// How long a reboot waits for a hook, such as a load balancer's, to confirm that it has removed
-/// this host's service. The time starts after `stop-delay`. When it runs out, the reboot proceeds
-/// with a warning.
+/// How long a reboot waits, after `stop-delay`, for a hook (such as a load balancer's) to confirm
+/// the removal of this host's service. The reboot then proceeds with a warning.
 ///
-/// It applies only to optional confirmations. For a healthy instance of a redundant service, the
-/// cluster normally makes the confirmation mandatory.
+/// This timeout does not apply if the cluster requires the confirmation, as it normally does for a
+/// healthy instance of a redundant service.
 const OPTIONAL_CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a reboot still waits for while the host is being drained.
@@ -31,9 +30,8 @@ pub(super) struct DrainProgress {
     /// hook cannot apply the removal of this host's service, so the service would still get traffic
     /// during the reboot.
     pub(super) failure: Option<String>,
-    /// Warnings about the hooks, such as a load balancer's, that the reboot has given up waiting
-    /// for. These hooks have not confirmed that they applied the removal of this host's service
-    /// keys.
+    /// Warnings that this host may still receive traffic. A warning is added when the reboot stops
+    /// waiting for a hook, such as a load balancer's, because the hook is failing or too slow.
     pub(super) warnings: Vec<String>,
 }
 
@@ -49,8 +47,9 @@ impl DrainProgress {
 
         for service in &items.services {
             if service.is_settling {
-                // Require confirmation for a listed service, so that the reboot drops none of its
-                // traffic. Exempt a service whose health check is already failing.
+                // The hooks that watch a service in `needs_followers` must confirm that they have
+                // removed this instance, so that the reboot drops no traffic. The confirmation is
+                // optional if the instance's health check is already failing.
                 let is_required = contains_key(needs_followers, service.key_or_name())
                     && service.is_failing != Some(true);
                 progress.add_settling(service, is_required, age);

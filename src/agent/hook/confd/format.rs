@@ -130,7 +130,8 @@ pub(super) fn printf(format: &str, values: &[Value]) -> Result<String, Error> {
 }
 
 impl<'f> Verb<'f> {
-    /// Parses the options between `%` and the verb's letter: `FLAGS WIDTH .PRECISION [ARGUMENT]`.
+    /// Parses a Go format specifier, such as `%-8.2f`. `options` is the text between the `%` and
+    /// `letter`, in the form `FLAGS WIDTH .PRECISION [ARGUMENT]`.
     fn parse(options: &'f str, letter: char, next: usize) -> Option<Self> {
         let number = |digits: &str| format!("0{digits}").parse::<u16>().ok();
         let (options, argument) = match options.split_once('[') {

@@ -17,9 +17,9 @@ const SEQUENCE_MAX: i64 = 100_000;
 
 /// Calls the confd or Go template function `name`.
 pub(super) fn call(name: &str, arguments: &[Value]) -> Result<Value, Error> {
-    // A template can print a control character, such as a line break, only from a string marked as
-    // safe. Mark the result as safe only if all arguments were already printable, so that a key's
-    // value cannot inject lines.
+    // Allow the template to print line breaks and other control characters in the result only if
+    // all arguments are themselves safe to print. Otherwise, a key's value could inject lines into
+    // the rendered file.
     let to_value = |text: String| {
         if find_control(&text).is_some() && arguments.iter().all(is_clean) {
             Value::from_safe_string(text)

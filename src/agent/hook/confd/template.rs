@@ -42,8 +42,9 @@ enum Block {
 struct Scope {
     block: Block,
     dot: Option<Code>,
-    /// The Jinja code for each Go variable. `None` marks a list that can no longer be used, because
-    /// confd has sorted or reversed it in place, and the translation cannot do that.
+    /// The Jinja code for each Go variable. `None` forbids further use of a list that the template
+    /// has sorted or reversed. confd reorders the list in place, but Jinja reorders a copy, so
+    /// later reads would differ.
     variables: HashMap<String, Option<Code>>,
     /// The variables declared in the block's condition, which stay visible in its `else` branch.
     condition_variables: HashMap<String, Option<Code>>,
@@ -296,7 +297,8 @@ impl Translation {
             return self.fail(rest, "the template is not defined in this file");
         };
 
-        // Pass `none` for a top-level `.` or `$`, because confd runs the template without data.
+        // Pass `none` for a top-level `.` or `$`. In a Go template both refer to the input data,
+        // and confd supplies no such data.
         let is_nothing = value.is_empty()
             || value == "." && self.scope.dot.is_none()
             || value == "$" && self.variable("").is_none();
@@ -385,7 +387,8 @@ impl Translation {
     /// confd reorders the list in place, but the translation reorders a copy, so later reads would
     /// differ.
     ///
-    /// Returns false if later reads cannot be ruled out. The caller must then refuse to translate.
+    /// Returns false if the template could still read the list, for example in the next iteration
+    /// of a loop. The caller must then refuse to translate.
     fn invalidate_list(&mut self, list: &Expression) -> bool {
         let Expression::Variable(name) = list else {
             return matches!(list, Expression::Call(..));
@@ -396,8 +399,8 @@ impl Translation {
                 *variable = None;
                 return true;
             }
-            // Give up on a variable from outside the loop, because the next iteration could read it
-            // in code that is already translated.
+            // Return false if the variable is declared outside this loop. An earlier line of the
+            // loop's body could read the reordered list in the next iteration.
             if scope.block == Block::For {
                 break;
             }

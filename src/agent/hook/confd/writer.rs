@@ -9,7 +9,8 @@ use crate::agent::hook::reconcile::template::text::find_control;
 #[derive(Default)]
 pub(super) struct Writer {
     pub(super) out: String,
-    /// The white space that the Go template has trimmed since the last text or tag was written.
+    /// The white space that Go's trim markers have removed since the last text or tag. It is saved
+    /// so that the Jinja source can keep the original layout.
     pub(super) gap: String,
     follows_tag: bool,
 }
@@ -18,8 +19,9 @@ impl Writer {
     pub(super) fn text(&mut self, text: &str) {
         self.escape_brace();
         let gap = std::mem::take(&mut self.gap);
-        // Keep `gap` in the source, and let a `-` in the previous tag trim it. If `text` starts
-        // with white space, the `-` would trim that too, so drop `gap` instead.
+        // Preserve the Go template's layout: copy the white space that Go trims (`gap`), and add
+        // `-` to the previous tag so that Jinja trims it too. Skip this if `text` starts with white
+        // space, which the `-` would wrongly remove.
         if self.follows_tag && !gap.is_empty() && !text.starts_with(char::is_whitespace) {
             self.out.insert(self.out.len() - 2, '-');
             self.out.push_str(&gap);
@@ -45,7 +47,8 @@ impl Writer {
     fn tag(&mut self, open: &str, inside: &str, close: &str) {
         let gap = std::mem::take(&mut self.gap);
         if gap.is_empty() || self.out.ends_with(char::is_whitespace) {
-            // Write no `-`: there is nothing to trim, or it would also trim wanted white space.
+            // Open the tag without Jinja's `-` trim marker. An empty `gap` needs no trimming, and
+            // white space that is already in the output must be kept.
             self.escape_brace();
             self.out.push_str(open);
         } else {

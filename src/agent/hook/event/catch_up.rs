@@ -33,15 +33,17 @@ pub(super) struct CatchUp {
     pub(super) listing: Listing,
     /// The missed v2 events that are still in the member's history, up to the index of `listing`.
     pub(super) events: Vec<Item>,
-    /// Whether `listing` is certain to skip every key for which the hook has already handled a
-    /// newer change. Used only in v3, where the listing can be from a past revision.
+    /// Whether `listing.exempt` includes every key for which the hook has already handled a change
+    /// newer than the listing. Used only in v3, where a listing can be from a past revision.
     ///
-    /// If false, the hook must repeat those changes, so that its command sees the new values last.
+    /// If false, the command could receive stale values. The hook must then replay the newer
+    /// changes.
     pub(super) exempts_ahead: bool,
 }
 
-/// Lists the watched keys, so that they can be compared with the versions that `ledger` records as
-/// handled. Exempts unreadable keys from that comparison, so that they do not appear deleted.
+/// Lists the watched keys, so that the caller can find missed changes by comparing them with
+/// `ledger`. Keys that the hook has no permission to read are marked as exempt, so that they do not
+/// appear deleted.
 pub(super) async fn list(
     client: &Client,
     subject: &Subject,
@@ -51,11 +53,11 @@ pub(super) async fn list(
     exempt_unreadable(client, subject, ledger, listing).await
 }
 
-/// Reads what a hook needs to catch up, after the member has discarded events that the hook's watch
-/// had not yet received.
+/// Reads the watched keys, so that a hook can catch up after its watch has fallen behind the
+/// member's event history. For v2, also reads the missed events that are still available.
 ///
-/// `oldest` is the oldest index or revision that the member still has, if known. Returns `None` if
-/// a v3 compaction has since discarded that revision too.
+/// `oldest` is the index or revision at which that history was last known to start. Returns `None`
+/// if a v3 compaction has since removed that revision.
 pub(super) async fn read(
     client: &Arc<Client>,
     subject: &Subject,
@@ -83,10 +85,12 @@ pub(super) async fn read(
                             listing.exempt.extend(keys?);
                             exempts_ahead = true;
                         }
-                        // The replay times out if an event that it waits for is no longer readable.
+                        // `read_keys_ahead` can time out waiting for a past event that the hook no
+                        // longer has permission to read.
                         Err(_) => {
-                            // Ask `ledger` instead which keys are newer than the listing. That
-                            // misses deleted keys, so `exempts_ahead` stays false.
+                            // Use `ledger` instead to find the keys that changed after the listing.
+                            // This misses deleted keys, so leave `exempts_ahead` false, which makes
+                            // the hook repeat the newer changes.
                             let known = ledger.known().iter();
                             let later = known.filter(|(_, version)| version.index > revision);
                             listing.exempt.extend(later.map(|(key, _)| key.clone()));
@@ -104,7 +108,8 @@ pub(super) async fn read(
                 && let Some((since, found)) =
                     read_rest(client, subject, oldest, listing.index).await?
             {
-                // Skip these events' keys in the listing, so that no change is reported twice.
+                // The hook infers missed changes from the listing. Exclude the keys that the events
+                // in `found` already cover, so that no change is reported twice.
                 listing.exempt_changed(ledger.known(), since, &found);
                 events = found;
             }
@@ -119,8 +124,11 @@ pub(super) async fn read(
     }))
 }
 
-/// Returns the v3 keys for which the hook has already handled a change after revision `reached`. A
-/// listing at that revision must skip them, or the hook's command would run with old values.
+/// Returns the v3 keys for which the hook has already handled a change newer than revision
+/// `reached`. This happens when changes are handled out of order.
+///
+/// The caller must ignore these keys' values at `reached`, or the hook's command would run with
+/// stale values.
 async fn read_keys_ahead(
     client: &Arc<Client>,
     subject: &Subject,
@@ -161,8 +169,8 @@ pub(super) async fn audit(
         return Ok(listing);
     }
 
-    // The keys in `pending` have been deleted. Do not count a deletion after index `handled` as
-    // missed, because the watch can still deliver it.
+    // `pending` holds the deleted keys. Do not report a deletion as missed if it happened after
+    // index `handled`, because the watch can still deliver it.
     if subject.api == Api::V3 {
         if let Ok(range) = v3::read(client, subject, handled).await
             && range.coverage == listing.coverage
@@ -180,8 +188,8 @@ pub(super) async fn audit(
         pending.clear();
     }
 
-    // If the history was unreadable, this exempts every deleted key. No deletion is lost, because
-    // the watch then fails too, and the hook rereads all keys.
+    // If the history could not be read, `pending` still holds every deleted key. Exempting them
+    // loses no deletion, because the watch then fails too, and the hook rereads all keys.
     listing.exempt.extend(pending);
     Ok(listing)
 }

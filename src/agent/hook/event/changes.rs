@@ -63,8 +63,10 @@ fn from_events(events: &[proto::Event], subject: &Subject) -> Batch {
         }
 
         // Number the events within each revision, so that the state file can record which were
-        // handled. Reserve 0 for the watched key itself, so that the other numbers do not depend on
-        // whether that key is readable.
+        // handled.
+        //
+        // The watched key always gets 0, and the keys below it count from 1. Their numbers then
+        // stay the same if the hook lacks permission to see the watched key's event.
         let is_below = kv.key != subject.key;
         below += u64::from(is_below);
         match to_text(&kv.key, &mut warnings) {

@@ -4,11 +4,10 @@
 //!
 //! - The position up to which every change is handled.
 //! - Later positions that were handled out of order.
+//! - The handled events of each v3 revision that is only partly handled. An event is identified by
+//!   its number within the revision, called its *place*.
 //! - The last handled version of each existing key. After a gap in the event history, comparing
 //!   these versions with the current keys reveals the missed changes and removals.
-//!
-//! A v3 revision may have several events. An event's *place* is its number within the revision.
-//! Until the whole revision is handled, the ledger records the places of its handled events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -29,8 +28,8 @@ pub(crate) type KnownKeys = BTreeMap<String, Version>;
 /// A version of a key, identified by its modification index and value digest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Version {
-    /// The index of the key's last write. Reset to 0 to make the key count as changed after the
-    /// cluster was replaced.
+    /// The index of the key's last write. The value 0 forces the key to count as changed, and is
+    /// used when a new cluster has replaced the old one.
     pub(crate) index: u64,
     /// The digest of the key's value. `None` for a directory, and in state files of earlier releases.
     pub(crate) digest: Option<u64>,
@@ -162,9 +161,9 @@ impl Ledger {
         matches!((self.cluster(), cluster), (Some(recorded), Some(current)) if recorded != current)
     }
 
-    /// Resets the hook's progress to index 0, because the store is new or was replaced. `kept`
-    /// holds the keys that are the same in the new store. All other known keys will count as
-    /// changed.
+    /// Resets the hook's progress to index 0 and records the cluster's ID, because the store is new
+    /// or was replaced. `kept` holds the keys that are the same in the new store. All other known
+    /// keys will count as changed.
     ///
     /// Call this only while no change is pending.
     pub(crate) fn move_to(&mut self, cluster: Option<String>, kept: KnownKeys) {
@@ -194,8 +193,8 @@ impl Ledger {
         self.above.iter().copied()
     }
 
-    /// Returns which events the hook has handled in the v3 revisions that it has only partly
-    /// processed. Each pair is a revision and the event's number within that revision.
+    /// Returns the handled events of v3 revisions that still have unhandled events. Each pair is a
+    /// revision and the event's number within that revision.
     pub(crate) fn places(&self) -> &BTreeSet<(u64, u64)> {
         &self.places
     }
@@ -233,7 +232,8 @@ impl Ledger {
         is_new
     }
 
-    /// Records `item` as pending. Returns false if the event, or its whole revision, is already handled.
+    /// Records the event `item` as pending. Returns false if that event, or its whole revision, has
+    /// already been handled.
     pub(crate) fn take_item(&mut self, item: &Item) -> bool {
         let is_handled = |place| self.places.contains(&(item.position, place));
         !item.place.is_some_and(is_handled) && self.take(item.position)
@@ -257,8 +257,8 @@ impl Ledger {
         self.open.clear();
     }
 
-    /// Returns the highest index of a change that was handled while an earlier change was still
-    /// pending.
+    /// Returns the highest index among the changes that were handled out of order, or `None` if
+    /// there are none.
     pub(super) fn last_ahead(&self) -> Option<u64> {
         let partial = self.places.last().map(|(position, _)| *position);
         self.above.last().copied().max(partial)
@@ -322,8 +322,8 @@ impl Ledger {
 
         let (parent, _) = key.rsplit_once('/')?;
         let is_watched = !parent.is_empty() && parent.len() >= watched.trim_end_matches('/').len();
-        // Require `prev_node`, which shows that the removal came from a watch event. If the removal
-        // was only inferred from a listing, the parent could be gone too.
+        // Add the parent only if the removal came from a watch event, as `prev_node` shows. If the
+        // removal was inferred from a listing, the parent could be gone too.
         let is_unknown =
             is_watched && change.event.prev_node.is_some() && !self.known.contains_key(parent);
         is_unknown

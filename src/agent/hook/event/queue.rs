@@ -41,7 +41,8 @@ pub(crate) struct Rules {
 /// A queued key change for which the hook's command has yet to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Item {
-    /// The v2 index or v3 revision by which this change is ordered relative to other changes.
+    /// The v2 index or v3 revision that orders this change. A watch event has its own index. A
+    /// change that was found by listing the keys is assigned a synthetic index.
     pub(crate) position: u64,
     /// The event's position among the events of its v3 revision. `None` for v2, and for a change
     /// that was found by listing the keys instead of by a watch.
@@ -87,7 +88,8 @@ pub(crate) enum Completion {
 pub(crate) struct Queue {
     rules: Rules,
     by_key: BTreeMap<String, VecDeque<Entry>>,
-    /// The keys that have a waiting change and no running command, by the sequence number of their oldest change.
+    /// The keys that have a waiting change and no running command. Each is indexed by the sequence
+    /// number of its oldest change.
     ready_keys: BTreeMap<u64, String>,
     /// The number of running commands. A finished command still counts until [`Queue::settle`]
     /// removes its change.

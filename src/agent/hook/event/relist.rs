@@ -39,9 +39,8 @@ pub(crate) struct Listing {
     /// The v3 keys that are skipped because their names cannot be passed to the command.
     pub(super) omitted: BTreeSet<Bytes>,
     pub(crate) coverage: Coverage,
-    /// The keys to skip when this listing is compared with the known keys to find missed changes.
-    /// Examples are keys that the hook may not read, and keys whose changes are already covered by
-    /// watch events.
+    /// The keys to ignore when searching this listing for missed changes. Examples are keys that
+    /// the hook has no permission to read, and keys whose changes already arrive as watch events.
     pub(super) exempt: BTreeSet<String>,
 }
 
@@ -64,8 +63,8 @@ impl Listed {
     /// Returns whether the node still matches `known`, the version that the hook last handled.
     fn is_handled(&self, known: Version) -> bool {
         if self.node.dir {
-            // Use `<=`, because the recorded index can be later than the directory's own. That
-            // happens if the hook first learned of the directory from a child's removal.
+            // Use `<=`, because `known.index` can be greater than the directory's `modified_index`.
+            // That happens if the hook first learned of the directory when a key in it was removed.
             return self.node.modified_index <= known.index;
         }
         known == self.version() || known == self.node.modified_index.into()
@@ -203,10 +202,13 @@ impl Listing {
         let kept = self.nodes.iter().filter_map(|(key, listed)| {
             let before = *known.get(key)?;
             let now = listed.version();
-            // A restored backup can hold an earlier write of the same value.
+            // After a restore, count the same value at a lower index as unchanged. The key may have
+            // been rewritten with that value after the backup was taken.
             let is_earlier = now.digest == before.digest && now.index < before.index;
             let matches_backup = is_restored && (is_earlier || before == now.index.into());
-            // `now == before` compares the value digests too, because indices can match by chance.
+            // `now == before` compares both the index and the value's digest. The index alone is
+            // not enough, because the old and the new store can use the same index for different
+            // writes.
             let is_kept = listed.has_children || now == before || matches_backup;
             is_kept.then(|| (key.clone(), now))
         });
@@ -216,8 +218,8 @@ impl Listing {
     /// Returns the changes up to index `handled` that the watch missed because the hook lacked read
     /// permission. `known` holds the key versions that the hook has seen.
     ///
-    /// First add the keys deleted after `handled` to `self.exempt`. A listing does not show when a
-    /// key was deleted, so they would count as missed.
+    /// The caller must first add any keys deleted after `handled` to `self.exempt`. Otherwise those
+    /// deletions count as missed, because a listing does not show when a key was deleted.
     pub(crate) fn missed(&self, known: &KnownKeys, handled: u64) -> Vec<Item> {
         let mut items = self.changes(known, Selection::Changed);
         items.retain(|item| {

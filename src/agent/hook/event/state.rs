@@ -68,12 +68,13 @@ struct Line {
     gone: Option<String>,
 }
 
-/// The state file, locked by this process.
+/// The file in which an event hook records the changes that it has handled. The file stays locked
+/// until this value is dropped.
 pub(crate) struct EventStateFile {
     path: PathBuf,
     _lock: Lock,
-    /// The handle for appending. `None` until this process has written the file in full, and after
-    /// a failed write.
+    /// The open file, used for appending. `None` before the first call to `replace`, and after a
+    /// failed write.
     file: Option<File>,
     lines: usize,
 }

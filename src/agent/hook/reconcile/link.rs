@@ -77,22 +77,25 @@ fn try_inherit(link: &Path) -> io::Result<(Attributes, Option<ExtendedAttributes
     let mut attributes = Attributes::from_metadata(&found, Chown::Required);
     attributes.mode &= INHERITED;
 
-    // Copy the target's permissions if the new file gets the same owner, and does not lose the
-    // protection of a private directory.
+    // Copy the permissions of the link's target only if that gives nobody new access. The new file
+    // must get the same owner. It must also be inside every private directory that protects the
+    // target.
     let can_keep_owner = geteuid().is_root()
         || found.uid() == geteuid().as_raw() && found.gid() == getegid().as_raw();
     if can_keep_owner && barriers.is_empty() {
         return Ok((attributes, Some(acl)));
     }
 
-    // Copying the permissions of the link's target could now admit more users than before, so drop
-    // the ACL and narrow the mode.
+    // The new file gets a different owner or group than the link's target, or is outside the
+    // target's private directory. Drop the ACL and narrow the mode, so that no other users gain
+    // access.
     if has_acl {
         // Give access only to the owner. With an ACL, the group bits hold the ACL mask, which can
         // allow more than the group itself was granted.
         attributes.mode &= !(GROUP | OTHERS);
     }
-    // Deny access to those who could not enter the target's private directories.
+    // Deny access to users who could not reach the link's target because a directory above it, such
+    // as `/root`, is private. Those directories (`barriers`) will not protect the new file.
     for barrier in &barriers {
         let admits_group = barrier.gid() == found.gid() && barrier.mode() & GROUP & SEARCH != 0;
         attributes.mode &= if admits_group {
@@ -123,8 +126,9 @@ fn resolve(target: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Lists the private directories (no `o+x`) that protect `target`, but would not protect a file in
-/// `directory`.
+/// Lists the private directories (no `o+x`) on the path to `target`, except those that are also on
+/// the path to `directory`. They keep other users from reaching `target`, but would not protect a
+/// file in `directory`.
 ///
 /// For example, a private `/root` is listed for the target `/root/app.conf` and the directory
 /// `/etc`.

@@ -38,21 +38,27 @@ pub(crate) struct StatePlan {
     pub(crate) subject: Subject,
     /// The watched key that identifies the hook's rollout. It is normally `subject`.
     ///
-    /// If `previous` sets `rollout`, this is `previous.subject`, so that hosts apply an edit in
-    /// their existing rollout.
+    /// If the hook's previous definition (`previous`) has `rollout`, this is that definition's key.
+    /// Hosts then apply the new definition in their existing rollout, even if the hook now watches
+    /// another key.
     pub(super) rollout_subject: Subject,
     /// The plan for the last definition of this hook that succeeded, kept for a rollback. Set only
     /// if the hook is defined in a key, and its definition has changed since that success.
     pub(super) previous: Option<Arc<StatePlan>>,
-    /// Whether this hook was started by a change of the key that defines it. All hosts then start
-    /// the hook at once, so with `rollout`, even its first run must wait for a turn.
+    /// Whether this hook was started because its definition was added or edited in the cluster's
+    /// keys.
+    ///
+    /// Such a hook starts on all hosts at the same time. If it sets `rollout`, even its first run
+    /// must therefore wait for a turn.
     pub(in crate::agent::hook) is_from_change: bool,
     /// The watched keys other than `subject`, sorted.
     pub(super) more_keys: Vec<String>,
     pub(super) wait: Wait,
     pub(super) files: Vec<FilePlan>,
-    /// The hook's command; `spec.words` is empty if the hook has none. The hook's `check` commands
-    /// use the same user, environment and timeout.
+    /// The hook's command, with its user, environment and timeout. These three settings also apply
+    /// to the hook's `check` commands.
+    ///
+    /// If the hook has no command, the command line (`spec.words`) is empty.
     pub(crate) spec: Arc<CommandSpec>,
     /// The health check that must pass after the hook's command.
     pub(crate) verify: Option<CommandSpec>,
@@ -69,8 +75,8 @@ pub(crate) struct StatePlan {
     /// The environment variables that templates can read with `env()`.
     pub(super) variables: Variables,
     pub(super) host: HostVariable,
-    /// A cache for the warning that a template's output depends on the order of a mapping's keys.
-    /// Detecting that takes a second rendering.
+    /// A cache of whether sorting mappings by key changes each template's output, in which case the
+    /// hook warns. The result is cached because finding it requires rendering the template twice.
     pub(super) order_verdicts: Arc<Mutex<OrderVerdicts>>,
 }
 
@@ -154,13 +160,14 @@ impl StatePlan {
         self.verify.is_some() || self.rolls_back || self.at_once.is_some()
     }
 
-    /// Returns whether announcers wait for this hook to apply changes of their keys. A load
-    /// balancer's hook is the typical example.
+    /// Returns whether an announcer that adds or removes a service instance waits for this hook to
+    /// apply that change. A load balancer's hook is the typical example.
     pub(crate) fn is_follower(&self) -> bool {
         self.at_once.is_none() && self.hook.turn.may_follow
     }
 
-    /// Returns the names in the hook's `services` setting. The setting is ignored without `rollout`.
+    /// Returns the names in the hook's `services` setting. Returns an empty list if the hook has no
+    /// `rollout` setting.
     pub(crate) fn named_services(&self) -> &[String] {
         match &self.hook.turn.services {
             Some(names) if self.at_once.is_some() => names,
@@ -291,7 +298,8 @@ impl StatePlan {
         })
     }
 
-    /// Returns whether a template file or another input has changed since `signature` was taken.
+    /// Returns whether one of the hook's input files, such as a template, has changed. `signature`
+    /// is the earlier file metadata to compare with.
     pub(super) fn has_other_sources(&self, signature: &Signature) -> bool {
         let sources = self.files.len()..;
         signature.get(sources.clone()) != self.signature().get(sources)
@@ -306,9 +314,12 @@ impl StatePlan {
         }
     }
 
-    /// Returns the metadata of the hook's files, which callers compare with an earlier result to
-    /// detect changes. Lists the output files first. The rest are the hook's source files, and the
-    /// files through which `etcdctl hook retry` and `hook accept` signal the hook.
+    /// Returns the metadata of the hook's files. Callers compare it with an earlier result to
+    /// detect changes.
+    ///
+    /// The output files come first. The list also covers the hook's source files, such as
+    /// templates. Running `etcdctl hook retry` or `hook accept` changes the result too, because
+    /// these commands signal the hook through files.
     pub(super) fn signature(&self) -> Signature {
         let templates = self.files.iter().filter_map(|file| match &file.text {
             // Resolve a symlinked template, so that an edit of the link's target is detected.
@@ -370,7 +381,8 @@ impl FilePlan {
         })
     }
 
-    /// Returns the paths whose parent directories must exist before this file can be written.
+    /// Returns the places where this file is written: a temporary path in `check_dir` (if set), and
+    /// `dest`. Their parent directories must exist before the file can be written.
     pub(super) fn list_places(&self) -> impl Iterator<Item = PathBuf> {
         let checked = self
             .check_dir

@@ -51,7 +51,7 @@ struct Run {
     schedule: Schedule,
     lookout: Lookout,
     feed: Rc<Feed>,
-    /// The last state of `feed`, the shared watch of the keys, that this hook has processed.
+    /// The last update that this hook has processed from `feed`, which watches the hook's keys.
     seen: FeedState,
     /// The locks on the hook's output files. Unset until all of them are acquired.
     claims: Rc<OnceCell<Vec<File>>>,
@@ -65,9 +65,8 @@ struct Run {
     guard: JoinSet<u8>,
     /// The channel that passes the latest rendered files to the `guard` task, which applies them.
     targets: watch::Sender<Option<Prepared>>,
-    /// The ID of the latest request to reread the hook file and the keys, such as from `etcdctl
-    /// rollout wait`. The `guard` task receives these requests from the cluster, and publishes them
-    /// here.
+    /// The ID of the cluster's latest request to reread the hook file and the keys. For example,
+    /// `etcdctl rollout wait` causes such a request. The `guard` task sets this value.
     probe: watch::Sender<u64>,
 }
 
@@ -212,9 +211,11 @@ impl Run {
         let mut probe = self.probe.subscribe();
 
         loop {
-            // Postpone rendering while the hook applies a change (`own_writes` is `None`), because
-            // the result could be outdated before it is used. A guarded hook, such as one with
-            // `verify`, need not wait: it can abandon its change for newer files.
+            // Do not render while a change is being applied (`own_writes` is `None`), because the
+            // result could be outdated by the time that change ends.
+            //
+            // Hooks with `verify`, `rollout` or rollback are the exception, because newer files can
+            // supersede their change in progress.
             let is_wanted = self.plan.is_guarded() || own_writes.borrow().is_some();
             let is_idle = !is_stopping && self.work.is_empty() && is_wanted;
             if is_idle && self.schedule.begin(Instant::now()) {
@@ -354,32 +355,33 @@ impl Run {
                 self.notify
                     .update(name, |status| status.is_outdated = prepared.is_outdated);
 
-                // Discard files that were rendered from an outdated hook definition, unless they
-                // come with a request to pause the hook (`hold`). That request must get through.
+                // Discard a result that was rendered from an outdated hook definition. Make an
+                // exception if the result asks the hook to pause (`hold`), because the task that
+                // writes the files must receive that request.
                 if prepared.is_outdated && prepared.hold.is_none() {
                     self.schedule.succeed();
                     return None;
                 }
 
                 self.show_warnings(&prepared);
-                // Schedule a retry if rendering failed, because the task that applies the files
-                // does not retry rendering.
+                // Schedule a retry here if rendering failed. The `self.guard` task, which receives
+                // the result and writes the files, does not retry rendering.
                 if prepared.files.is_err() && prepared.hold.is_none() {
                     self.schedule.fail(&prepared.digest, Instant::now());
                 } else {
                     self.schedule.succeed();
                 }
-                // Outdated files get here only if the hook must pause. They are harmless then,
-                // because a paused hook only restores lost files.
+                // Send the result to the task that applies the files. An outdated result is
+                // harmless: it gets here only if the hook must pause, and a paused hook only
+                // restores lost files.
                 self.targets.send_replace(Some(prepared));
                 None
             }
-            // Rendering ended without a result. Exit with code 1, except during shutdown, when this
-            // is expected and the task that applies the files must be left to finish.
+            // Rendering ended without a result. During shutdown that is expected, so let the task
+            // that applies the files finish. At any other time, exit with code 1.
             Ok(None) => (*self.stage.borrow() < Stage::Stopping).then_some(1),
             Err(error) => {
-                // Exit with an error, because the task panicked or was aborted, which should never
-                // happen.
+                // This should never happen: the rendering task panicked or was aborted.
                 self.print(&format!("task of the hook failed: {error}"));
                 Some(1)
             }
@@ -458,10 +460,10 @@ impl Run {
         self.seen = state;
     }
 
-    /// Reports changes to keys that the hook is not allowed to read as applied. The hook gets no
-    /// events for those keys, so it would otherwise seem to lag.
+    /// Advances the hook's applied index past changes to keys that it has no permission to read.
+    /// The hook gets no events for those keys, so it would otherwise seem to lag.
     ///
-    /// Do not call this during rendering, or the pending change is reported as applied too.
+    /// Do not call this during rendering, or the pending change is reported as applied too early.
     fn skip_unreadable_changes(&self) {
         if self.seen.unreadable.is_none() || self.schedule.due_at().is_some() {
             return;
@@ -481,12 +483,12 @@ impl Run {
         });
     }
 
-    /// Corrects the index that the hook reports as applied, after a skipped watch event or a
-    /// restore from backup.
+    /// Corrects the store index that the hook reports as applied. That index can be too low after a
+    /// full read of the keys, or too high after a restore from backup.
     fn correct_confirmation(&mut self, state: &FeedState) {
-        // `overtaken` is the index of the last watch event that was skipped as redundant. An
-        // announcer may be waiting for the hook to report that index as applied. Render again to
-        // produce the report.
+        // `overtaken` is the index of a watch event that was skipped because a full read already
+        // included its change. Render anyway, so that the hook reports that index as applied. An
+        // announcer could be waiting for the report.
         let rendered = self.targets.borrow().as_ref().map(|last| last.index);
         if state.overtaken != self.seen.overtaken && rendered < Some(state.overtaken) {
             self.schedule.mark_changed(Instant::now());

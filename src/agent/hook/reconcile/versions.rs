@@ -3,8 +3,9 @@
 //! The hook reads its definition together with its other keys. It acts only while the stored
 //! definition matches the one that it is running.
 //!
-//! Until an edited definition has succeeded on this host, the last successful definition still
-//! determines which rollout the host belongs to, and which commands a rollback runs.
+//! An edit can be faulty, so the host keeps the last working definition until the edit has
+//! succeeded there. Meanwhile, the host stays in the old definition's rollout, and a rollback runs
+//! the old commands.
 
 use std::sync::Arc;
 
@@ -31,8 +32,8 @@ pub(super) enum UntriedSteps {
 }
 
 impl StatePlan {
-    /// Returns the keys to watch: the hook's configured keys, and the key that stores the hook's
-    /// definition, if this host may still read it.
+    /// Returns the keys to watch. If the hook is defined in a key, that key is included, unless
+    /// this host has lost read access to it.
     pub(in crate::agent::hook) fn watched_subjects(&self) -> Vec<Subject> {
         let mut subjects = self.subjects();
 
@@ -60,14 +61,15 @@ impl StatePlan {
             return false;
         };
 
-        // Distrust a definition that has not yet succeeded on this host. It could have failed
-        // elsewhere and been reverted, which this host cannot see without read access.
+        // Assume that the key has changed if this definition has not yet succeeded here. The
+        // definition could have failed on another host and been reverted, which this host cannot
+        // see without read access.
         if self.is_untried(&RenderRecord::peek(&self.state)) {
             return true;
         }
 
-        // Try to read the key that defines the hook, because the host may have regained read
-        // permission.
+        // The host could have regained read access by now, so try to read the key and compare it
+        // with the running definition.
         let subject = Subject {
             api: source.api,
             key: source.key.clone(),
@@ -124,8 +126,8 @@ impl StatePlan {
         self.previous = Some(Arc::new(previous));
     }
 
-    /// Returns whether an edited hook must now restart, to switch to its own rollout and rollback
-    /// settings. It uses those of its previous definition until the edit has succeeded here.
+    /// Returns whether an edited hook must now restart to use its new rollout and rollback
+    /// settings. The hook inherits the old settings until the edit has succeeded on this host.
     pub(super) fn has_finished_transition(&self, record: &RenderRecord) -> bool {
         let has_inherited = self.at_once != self.hook.at_once
             || self.rolls_back != self.hook.rolls_back

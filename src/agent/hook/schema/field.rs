@@ -100,7 +100,6 @@ pub(super) fn as_str(node: &Node) -> Option<&str> {
     node.scalar().filter(|_| is_string)
 }
 
-/// Returns the node's string, or `None` if the node is not a string, is empty, or contains a NUL.
 pub(super) fn as_name(node: &Node) -> Option<&str> {
     as_str(node).filter(|name| !name.is_empty() && !name.contains('\0'))
 }

@@ -195,7 +195,7 @@ impl Hook {
 pub struct Problem {
     /// The 1-based line number, or `None` if the problem concerns the whole file.
     pub line: Option<usize>,
-    /// The kind of mistake, such as invalid YAML or an unknown setting.
+    /// The cause of the error. `Display` prints only this cause, without the line number.
     pub kind: ProblemKind,
 }
 

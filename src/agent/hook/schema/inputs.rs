@@ -1,4 +1,6 @@
-//! The hook settings that a host reports to the cluster, so that `diff` and `apply` can render templates stored in keys.
+//! Extracts the hook settings that a host reports to the cluster for `etcdctl diff` and `etcdctl
+//! apply`. Those commands need the settings to render a template whose text is stored in a key.
+//!
 //! This module does no I/O.
 
 use super::file::Hook;

@@ -31,8 +31,8 @@ pub(crate) enum OptInError {
 }
 
 impl OptInError {
-    /// Formats the error without the line number of an invalid value. Use this for generated YAML,
-    /// whose line numbers mean nothing to the user.
+    /// Formats the error like `Display`, but omits the line number for `Self::Value`. Use this for
+    /// generated YAML, whose line numbers mean nothing to the user.
     pub(crate) fn describe_without_line(&self) -> String {
         if let Self::Value(_, expected, found) = self {
             format!("expected {expected}, found {found}")
@@ -42,7 +42,8 @@ impl OptInError {
     }
 }
 
-/// A failure to load the `hooks-from` opt-in file, or the saved copies of the hooks defined in keys.
+/// An error in loading hooks whose definitions are stored in keys. For example, the `hooks-from`
+/// file is invalid, or the local copy of the definitions is damaged.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SourceError {
     #[error("{0}")]

@@ -1,4 +1,5 @@
-//! The settings of a hook that apply to all of its templates. This module does no I/O.
+//! The settings that all of a hook's templates share: `vars`, `strict`, `check` and `drift`. This
+//! module does no I/O.
 
 use super::field::{Expected, as_name, as_str, expected, require};
 use crate::agent::hook::subject::{Subject, is_clean};

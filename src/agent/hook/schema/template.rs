@@ -60,7 +60,8 @@ impl fmt::Debug for Template {
             .field("check_dir", check_dir)
             .field("creates_dirs", creates_dirs);
 
-        // Omit the default `syntax`, to match release 0.3.0, which had no such field.
+        // Omit the default `syntax`, so that the hook's digest stays the same as in release 0.3.0,
+        // which had no such field.
         if *syntax != Syntax::default() {
             fields.field("syntax", syntax);
         }
@@ -123,7 +124,8 @@ fn quote(path: &str) -> String {
     format!("'{}'", path.replace('\'', r"'\''"))
 }
 
-/// Parses a hook's `templates` setting, which must be a non-empty list.
+/// Parses a hook's `templates` setting. Rejects an empty list, and two templates with the same
+/// `dest`.
 pub(super) fn templates(node: &Node) -> Result<Vec<Template>, Expected> {
     let Value::List(items) = &node.value else {
         return expected("a list of templates", node);

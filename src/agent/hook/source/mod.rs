@@ -41,10 +41,10 @@ pub(super) struct KeyHooks {
     prefixes: Option<HookPrefixes>,
     fetcher: Option<Fetcher>,
     snapshot: Option<Snapshot>,
-    /// Whether the hook definitions come from a later fetch than the initial load.
+    /// Whether the hook definitions have been fetched again since the first successful fetch.
     ///
-    /// A hook that such a fetch adds starts on all hosts at the same time. If that hook sets
-    /// `rollout`, even its first run must wait for a turn.
+    /// A hook that is added after the first fetch starts on all hosts at the same time. If that
+    /// hook sets `rollout`, even its first run must therefore wait for a turn.
     pub(super) is_following: bool,
     /// The hook definitions that this host has accepted or rejected.
     selection: Selection,
@@ -227,9 +227,9 @@ impl KeyHooks {
             return;
         };
 
-        // If the cluster is replaced, this host keeps the hooks that the new cluster lacks
-        // (`held`). Drop them once the operator has approved the new cluster with
-        // `etcdctl hook accept`.
+        // `held` lists the hooks whose definitions were lost when a new cluster replaced the old
+        // one. Drop these hooks once the operator has approved the new cluster with `etcdctl hook
+        // accept`.
         let mut before = self.selection.hooks.clone();
         if self
             .find_hold()
@@ -288,7 +288,8 @@ impl KeyHooks {
         })
     }
 
-    /// Returns the fetch or save error that keeps the host from updating its hooks. Ignores transient outages.
+    /// Returns the error, if any, from fetching the hook definitions or from saving them to disk.
+    /// Ignores transient outages of the cluster.
     fn find_fault(&self) -> Option<String> {
         let lasting = self
             .fetch_error

@@ -101,11 +101,11 @@ fn read(prefixes: &HookPrefixes, key: &HookKey, namesakes: &[&HookKey]) -> Resul
         .map_err(|error| (Rejection::Invalid, error.to_string()))
 }
 
-/// Returns whether the key that defined `hook` seems to have been lost in a cluster replacement,
-/// rather than deleted on purpose.
+/// Returns whether the key that defined `hook` seems to be missing only because this host now talks
+/// to a different cluster. Returns false if the key seems to have been removed on purpose.
 fn is_lost(hook: &StoredHook, prefixes: &HookPrefixes, snapshot: &Snapshot) -> bool {
-    // Once a prefix has a hook from a trusted author, assume that any missing hooks were left out
-    // on purpose.
+    // Treat a prefix as set up in the new cluster once a trusted author has stored any hook below
+    // it. Assume that the author left out the missing hooks on purpose.
     let is_applied = |prefix: &String| {
         let mut keys = snapshot.keys.keys.iter();
         keys.any(|key| key.distrust.is_none() && is_below(&key.key, prefix))

@@ -29,7 +29,6 @@ const NAMED_MAX: usize = 4;
 /// The startup grace period, in seconds, before a hook that has not read its keys is reported as a problem.
 const STARTING_FOR: u64 = 10;
 
-/// The status of each hook, by hook name.
 pub(crate) type Statuses = BTreeMap<String, HookStatus>;
 
 /// The status of one hook. Times are in seconds since 1970.
@@ -90,8 +89,8 @@ pub(crate) struct HookStatus {
     /// The Unix time, in seconds, at which the hook became busy running commands. `None` if no
     /// command is running.
     pub(crate) running_since: Option<u64>,
-    /// Whether the hook is waiting for a slow template to render. Cleared only when a rendering
-    /// succeeds.
+    /// Whether the hook is waiting for a slow template to render. Stays set if rendering fails, so
+    /// that the hook does not look up to date before the error is reported.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) awaits_rendering: bool,
     /// The failure of the last attempt; none if it succeeded.
@@ -109,7 +108,8 @@ pub(crate) struct HookStatus {
     /// The reason why the hook is still waiting for its turn in a rollout.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) queued: Option<String>,
-    /// Whether a failure has stopped the hook (`on-failure: stop`).
+    /// Whether a failure has stopped the hook (`on-failure: stop`). The hook starts again when its
+    /// hook file changes or the hook service restarts.
     pub(crate) stopped: bool,
     /// The number of attempts that succeeded since the process was started.
     pub(crate) successes: u64,
@@ -125,10 +125,11 @@ pub(crate) struct HookStatus {
     /// Whether this process holds the lock of the hook's state file, and so owns the status file.
     #[serde(skip)]
     pub(crate) has_lock: bool,
-    /// The progress that announcers wait on, for example until a load balancer's hook has removed
-    /// their service. `None` for event hooks, and for hooks with `rollout` or `follower: false`.
+    /// The keys that this hook watches, and the index up to which it has applied them. Announcers
+    /// use this to wait until, for example, a load balancer has removed their service.
     ///
-    /// Read it through [`HookStatus::to_follower`], which fills in `is_failing`.
+    /// `None` for event hooks, and for hooks with `rollout` or `follower: false`. Read this field
+    /// through [`HookStatus::to_follower`], which fills in `is_failing`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
     /// The keys that a state hook watches, and its progress in applying them. This field omits

@@ -49,8 +49,10 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
 }
 
 impl HookStatus {
-    /// Returns this hook's progress for announcers, which wait until the hook has applied a change
-    /// of their keys. Returns `None` if announcers ignore this hook, or if the hook was stopped
+    /// Returns which keys this hook watches, and how far it has applied their changes. An announcer
+    /// uses this to wait until, for example, a load balancer has seen a new instance.
+    ///
+    /// Returns `None` if announcers do not wait for this hook, or if the hook was stopped
     /// deliberately.
     pub(in crate::agent::hook) fn to_follower(&self, now: u64) -> Option<FollowerFacts> {
         let facts = self.follower.clone()?;

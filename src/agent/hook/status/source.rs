@@ -46,8 +46,8 @@ impl HookStatus {
             ));
         }
 
-        // The `hooks-from` loader has a status like a hook's. If this is that status, list the
-        // problems in loading the definitions.
+        // List the problems in loading hook definitions from keys. Only the special status entry
+        // named `hooks-from` records them.
         let problems = list_source_problems(self.hooks_from.as_ref()?);
         if problems.is_empty() {
             return None;
@@ -55,8 +55,10 @@ impl HookStatus {
         Some(problems.join("; "))
     }
 
-    /// Returns whether the hook is still configured in `directory`. A local hook needs its file
-    /// there. A hook that is stored in a key needs its prefix listed in the `hooks-from` file.
+    /// Returns whether the hook is still configured in `directory`.
+    ///
+    /// A local hook must have its file there. If the hook is stored in a key, that key must be
+    /// below a prefix listed in the `hooks-from` file.
     pub(super) fn is_configured(&self, directory: &Path, name: &str) -> bool {
         if self.source.is_none() && self.hooks_from.is_none() {
             return HookDirectory::has_file(directory, name);
@@ -73,8 +75,9 @@ impl HookStatus {
     }
 
     /// Builds the host report's entry for `hooks-from`, which loads hook definitions from keys.
-    /// `source` is the result of the last load, and `plain` is the entry that an ordinary hook
-    /// would get.
+    ///
+    /// `source` is the result of the last load. `plain` is a generic status entry, used if the
+    /// loader is stopped, paused or disconnected.
     pub(super) fn to_source_item(&self, mut source: HookSource, plain: Item) -> Item {
         let condition = self.condition();
         if condition == Condition::NotRunning {
@@ -86,7 +89,6 @@ impl HookStatus {
         if is_active {
             return source.into_item();
         }
-        // The loader is stopped, paused or disconnected, which `plain` already describes.
         Item {
             hooks_from: Some(source),
             ..plain

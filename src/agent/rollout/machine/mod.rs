@@ -132,9 +132,9 @@ pub(crate) struct Machine {
     save_error: Option<String>,
     /// The progress to restore if the pending change is cancelled before it is applied.
     before: Option<Progress>,
-    /// A version of the keys that was applied successfully, but has not been reported to the
-    /// cluster yet. The report must be sent even if the keys have changed again, because it ends
-    /// this host's turn.
+    /// The version of the keys that this host has applied successfully, but not yet reported to the
+    /// cluster. Reporting it ends the host's turn, so the report is needed even if the keys have
+    /// changed since.
     passed: Option<View>,
     /// Whether the operator has asked to retry a failed change.
     is_retry_ordered: bool,
@@ -150,8 +150,9 @@ pub(crate) struct Machine {
     sent: Option<RolloutStep>,
     /// The last report that the cluster has accepted, and the time at which to resend it.
     reported: Option<(RolloutStep, Instant)>,
-    /// The reason why the last request for a turn was refused, and the time at which the hook began
-    /// to wait for this kind of reason.
+    /// The reason why the last request for a turn was refused, and the start time of the wait. The
+    /// time is reset when the kind of reason changes. From cluster version 5 on, it is also reset
+    /// when the blocking host changes.
     obstacle: Option<(Obstacle, Instant)>,
     /// The detailed reason why the last request for a turn was refused. Available from cluster version 6 on.
     blocker: Option<ListedBlocker>,
@@ -216,8 +217,8 @@ impl Machine {
 
     /// Sets the state that the host should reach.
     ///
-    /// Do not call this while an action is running. The action may change the files on disk, which
-    /// would invalidate what `target` says about them.
+    /// Do not call this while an action is running. `target` also describes the hook's current
+    /// files, and would be stale if the action changed them.
     pub(crate) fn observe(&mut self, target: Target) {
         if (self.target.as_ref()).is_some_and(|old| !old.view.is_like(&target.view)) {
             self.cancel();
@@ -245,15 +246,18 @@ impl Machine {
         self.target = Some(target);
     }
 
-    /// Stops applying keys. Called when the cluster has been replaced by one that lacks the hook's
-    /// keys.
+    /// Stops applying keys. Called when the hook finds itself connected to a new cluster that lacks
+    /// the watched keys.
     pub(crate) fn hold(&mut self) {
         self.cancel();
         self.obstacle = None;
         self.passed = None;
 
-        // In a rollout, use an empty target to tell the new cluster that this host has applied no
-        // keys. Skip that report while a change is unfinished.
+        // If the hook has `rollout`, set a placeholder target. The host then reports to the new
+        // cluster that it has applied no keys.
+        //
+        // Set no target while a change is unfinished, because the host would request a turn to
+        // apply the placeholder.
         let reports = self.options.at_once.is_some() && self.progress.unfinished().is_none();
         self.target = reports.then(|| Target {
             view: View::none(),
@@ -267,15 +271,16 @@ impl Machine {
     pub(crate) fn retry(&mut self) {
         self.applying = Timer::default();
         self.rolling_back = Timer::default();
-        // Allow another attempt at a change that was rolled back. For a hook with `rollout`, the
-        // cluster decides that instead.
+        // Allow another attempt at a change that was rolled back. A hook with `rollout` ignores
+        // this flag, because the cluster decides whether that hook retries.
         self.is_retry_ordered = true;
     }
 
     /// Schedules a completed rollback to run again. Call this if another program has changed the
     /// restored files.
     ///
-    /// Does nothing for a hook with `rollout`: its rollback needs a turn, and the turn has ended.
+    /// Does nothing if the hook has the `rollout` setting. Such a hook can roll back only during
+    /// its turn, which has already ended.
     pub(crate) fn repair_rollback(&mut self) {
         if let Progress::Undone {
             view,
@@ -289,11 +294,13 @@ impl Machine {
         }
     }
 
-    /// Schedules a rollback of a change that a crash interrupted, if the keys are now unreadable.
-    /// The change itself might have cut the host off from the cluster. It is retried later.
+    /// Schedules a rollback of a change that a crash interrupted. The change is retried later.
+    ///
+    /// Call this if the hook cannot read its keys, because the half-applied change might have cut
+    /// the host off from the cluster.
     pub(crate) fn undo_interrupted(&mut self) {
-        // Skip a hook with `rollout` (`at_once` is set). Its rollback needs a turn, and an operator
-        // could have revoked the turn since the crash.
+        // Do not roll back if the hook takes part in a rollout (`at_once` is set). Such a rollback
+        // needs a turn, and an operator could have revoked this host's turn since the crash.
         if matches!(&self.progress, Progress::Changing(attempt) if attempt.can_roll_back)
             && self.options.at_once.is_none()
             && self.target.is_none()
@@ -409,10 +416,12 @@ impl Machine {
         self.decide(now, wake)
     }
 
-    /// Returns whether the hook has never succeeded on this host, and the cluster supports retrying
-    /// such a hook. The hook then gives up its turn on failure, and asks for a new one to retry.
+    /// Returns whether the hook should give up its turn after a failure, and retry in a new turn.
+    /// Only a hook that has never succeeded on this host does so, and only if the cluster supports
+    /// it.
     fn may_retry_first_apply(&self) -> bool {
-        // Support began with cluster version 5, which also introduced `queue_status`.
+        // These retries need cluster version 5. Detect that version by `queue_status`, which older
+        // clusters do not send.
         self.facts.has_never_passed && self.queue_status.is_some()
     }
 
@@ -429,15 +438,16 @@ impl Machine {
         }
     }
 
-    /// Starts an attempt to apply `self.target`, the version of the keys from which files were last
-    /// rendered.
+    /// Starts an attempt to apply the version of the keys in `self.target`. Does nothing if there
+    /// is no target.
     fn begin(&mut self) {
         let Some(target) = &self.target else {
             return;
         };
 
-        // A hook's first run can roll back only if the service was running. On a retry, keep that
-        // ability from the failed attempt, which may itself have stopped the service.
+        // When retrying a hook's first run, inherit `can_roll_back` from the failed attempt. A
+        // first run can normally roll back only if the service is running, and the failed attempt
+        // might have stopped the service.
         let was_live = self.may_retry_first_apply()
             && self
                 .progress

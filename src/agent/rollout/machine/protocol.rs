@@ -25,8 +25,11 @@ impl Machine {
         // Tell the cluster at once if the hook has reread its keys, or its hook file has changed.
         if (facts.confirmed, &facts.file) != (self.facts.confirmed, &self.facts.file) {
             self.repeat(now);
-            // Start the next attempt now, because its request carries the new `facts`. A failed
-            // change can keep its retry delay, because its failure report carries them too.
+            // Cancel the backoff before the next attempt to apply the keys, because that attempt's
+            // turn request carries the new `facts`.
+            //
+            // This is unnecessary if a change has failed and is not rolled back. In that case,
+            // `repeat` resends the failure report, which carries the `facts` too.
             if self.progress.unfinished().is_none() {
                 self.applying.at = None;
             }
@@ -171,8 +174,8 @@ impl Machine {
 
     pub(super) fn ask(&self, target: &Target, now: Instant) -> RolloutStep {
         let unfinished = self.progress.unfinished();
-        // A hook that has never succeeded gives up its turn when it fails. Its next try must ask
-        // for a new turn, instead of resuming the old one with `Condition::Unfinished`.
+        // A hook that has never succeeded on this host gives up its turn when it fails. Its retry
+        // must therefore ask for a new turn, instead of resuming the old one.
         let is_between_tries =
             self.may_retry_first_apply() && matches!(self.progress, Progress::Failed { .. });
         let has_no_way_back = is_between_tries && self.rolling_back.failures > 0;
@@ -222,8 +225,8 @@ impl Machine {
         let is_applied = matches!(step, RolloutStep::Applied { .. });
         let is_about = |view: &View| step.view().is_some_and(|step_view| step_view.is_like(view));
 
-        // `confirmed` tells `etcdctl rollout wait` that this host has reread its keys. Advance it
-        // only if `step` is about the latest keys, so that a stale report is not taken as current.
+        // `etcdctl rollout wait` asks hosts to reread their keys. Acknowledge that request only if
+        // `step` reports on the latest keys, so that a stale report is not taken as the answer.
         let is_about_target = self
             .target
             .as_ref()
@@ -259,9 +262,9 @@ impl Machine {
         if is_ask {
             self.inability = None;
         }
-        // A request for a turn can replace this host's `Applied` status in the cluster, even if the
-        // request appears to fail. Forget that `Applied` was reported, so that the host does not
-        // skip its next `Applied` report as a duplicate.
+        // Forget the last `Applied` report, so that the next one is not skipped as a duplicate.
+        // Asking for a turn can overwrite that status in the cluster, even if the request appears
+        // to fail.
         if is_ask && matches!(self.reported, Some((RolloutStep::Applied { .. }, _))) {
             self.reported = None;
         }
@@ -311,8 +314,8 @@ impl Machine {
 
                 let has_passed = self.passed.take().is_some();
                 if self.queue_status.is_some() {
-                    // Allow the next request for a turn to be sent at once. The cluster may have
-                    // removed this host from the queue when it accepted the host's report (`step`).
+                    // Reporting a success or failure can cancel this host's queued request for a
+                    // turn. Clear the timer, so that the host can ask again at once.
                     self.asking = Timer::default();
                 } else if has_passed {
                     self.asking = Timer::until(now + PAUSE);
@@ -344,9 +347,8 @@ impl Machine {
         });
         let since = same.map_or(now, |(_, since)| since);
 
-        // Poll for the turn, unless the cluster will notify this host (`is_watched`).
-        //
-        // A `namesake` is another machine with this host's name. Its turn can time out without a
+        // Poll for the turn, unless the cluster will notify this host. Always poll if another
+        // daemon with this host's name holds the turn, because that turn can time out without a
         // notification.
         let is_watched = !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
             && self.queue_status.as_ref().is_some_and(|queue_status| {

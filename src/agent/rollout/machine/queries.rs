@@ -14,7 +14,8 @@ impl Machine {
         has_files && self.progress.unfinished().is_none()
     }
 
-    /// Returns whether the only work due at `time` is to resend the report that the host is up to date.
+    /// Returns whether a wakeup at `time` would do nothing but report again that the host is up to
+    /// date.
     pub(crate) fn is_only_resend_due_at(&self, time: Instant) -> bool {
         let Some((RolloutStep::Applied { view }, repeat_at)) = &self.reported else {
             return false;
@@ -44,8 +45,8 @@ impl Machine {
             }
         };
 
-        // If the latest keys have the same values and files as the failed attempt, they would fail
-        // in the same way. Report the failure at their index.
+        // Report the failure at the index of the latest keys if applying them would fail in the
+        // same way. That is so if the values, rendered files and hook settings are unchanged.
         let index = match &self.target {
             Some(target) if target.view.is_like(view) => target.view.index,
             Some(_) | None => view.index,

@@ -13,13 +13,15 @@ pub(crate) struct TurnPlan {
     pub(crate) is_resumed: bool,
     pub(crate) has_verify: bool,
     pub(crate) command_timeout: Duration,
-    /// The timeout for `verify` to pass. Once `hold` has elapsed, the services get the same amount
-    /// of time to be announced again.
+    /// The timeout for `verify` to pass.
+    ///
+    /// After the `healthy-for` period, the turn also waits up to this long for the services to be
+    /// announced again.
     pub(crate) verify_timeout: Duration,
     /// The time for which `verify` must keep passing.
     pub(crate) hold: Duration,
-    /// Whether the hook keeps its services from being announced during the change. True if the hook
-    /// lists `services` and its `withdraw` setting is on.
+    /// Whether the announcements of the hook's services are suspended until `verify` has passed.
+    /// True if the hook lists `services` and its `withdraw` setting is on.
     pub(crate) withholds: bool,
     /// Whether root has forced the change. A forced change proceeds even if it takes services down.
     pub(crate) is_overridden: bool,
@@ -66,8 +68,8 @@ pub(crate) struct ServiceStatus {
     /// An id that differs for each start of the announcer. `None` if the announcer is older than
     /// 0.4.0.
     pub(crate) run: Option<String>,
-    /// The kind of request that stopped the announcer. Set only if systemd confirms that the stop
-    /// was requested.
+    /// Whether the announcer was asked to stop or to restart. `None` unless systemd confirms such a
+    /// request.
     pub(crate) stop: Option<StopRequest>,
     pub(crate) unit: UnitProgress,
     pub(crate) is_taken_over: bool,
@@ -97,8 +99,10 @@ pub(crate) enum Announcement {
 pub(crate) struct AwaitedFollower {
     /// The hook's description for messages, such as "the hook nginx on lb1".
     pub(crate) name: String,
-    /// Whether this hook is failing. If true, the announcer's `--stop-delay` has elapsed and all
-    /// healthy hooks have applied the change, because the announcer reports failing hooks last.
+    /// Whether this hook is failing.
+    ///
+    /// If true, the announcer has only failing hooks left to wait for: all healthy hooks have
+    /// applied the change, and `--stop-delay` has elapsed.
     pub(crate) is_failing: bool,
 }
 

@@ -39,22 +39,25 @@ const TURN_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// cluster or the local daemon do not count towards it.
 const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The time for which a turn's timeout stays paused after an outage of the cluster or the local
-/// daemon. It lets announcers, and the hooks that watch their keys, catch up.
+/// The grace period after an outage of the cluster or the local daemon. A turn's timeout stays
+/// paused during this period, so that announcers and the hooks that watch their keys can catch up.
 const OUTAGE_AFTERMATH: Duration = Duration::from_secs(3);
 
-/// The limit on how long a turn's timeout can be paused while a change is being tested or a
-/// rollback waits to start. The timeout pauses, for example, while the cluster is unreachable.
+/// The longest that a turn's timeout can stay paused, for example by a cluster outage. Without a
+/// limit, a change that disconnects the host would never be rolled back.
 ///
-/// Without a limit, a change that disconnects the host would never be rolled back.
+/// The limit applies only while a change is being tested, or while a rollback waits for services to
+/// be withdrawn.
 const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 
-/// The time that a withdrawn service gets to be announced again before the `healthy-for` countdown
-/// pauses. An announcer normally needs this long to notice that its service has started.
+/// The time that an announcer normally needs to notice that its service has started. If a withdrawn
+/// service is still not announced after this time, the `healthy-for` countdown pauses.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
-/// The maximum wait for a service to be announced again, if a newer change is already waiting to be
-/// applied. The time counts from the end of the `healthy-for` period.
+/// How long a turn waits for a service to be announced again if a newer change is pending. The turn
+/// then ends, so that the newer change can be applied.
+///
+/// The time counts from the end of the `healthy-for` period.
 const RETURN_GRACE: Duration = Duration::from_secs(8);
 
 /// The maximum wait for the services to be announced again after a rollback that has passed `verify`.
@@ -69,7 +72,7 @@ pub(crate) enum TurnAction {
     Wait,
     /// Ask the cluster whether the turn is still granted, then call [`Turn::confirmed`].
     Confirm,
-    /// Replace or restore the files before the next call to [`Turn::next`].
+    /// Install the new files, or restore the old files in a rollback. Then call `Turn::next` again.
     Replace,
     /// Start the command, and call [`Turn::finished`] when it ends. Report success if the hook has no command.
     RunCommand,
@@ -153,9 +156,8 @@ pub(crate) struct Turn {
     /// The `now` argument of the last call to [`Turn::next`].
     now: Instant,
     confirmed_at: Instant,
-    /// The reason for postponing the turn, found when asking the cluster to confirm the turn.
-    /// Either the cluster says to wait, or no other instance can take a withdrawn service's
-    /// traffic.
+    /// The reason to postpone the turn, if any. Set when the cluster tells this host to wait, or
+    /// when no other instance can take over a withdrawn service's traffic.
     refusal: Option<String>,
     delay: Option<Delay>,
     last_outage: Option<Instant>,
@@ -198,8 +200,8 @@ impl Turn {
         self.phase
     }
 
-    /// Returns what is delaying the turn, if anything: an outage of the daemon or cluster, or a
-    /// hook that watches the service's key, such as a load balancer's.
+    /// Returns what is delaying the turn, if anything. Either the daemon or cluster is down, or
+    /// another hook, such as a load balancer's, has yet to apply a change to the service's key.
     pub(crate) fn delay(&self) -> Option<&Delay> {
         self.delay.as_ref()
     }
@@ -335,12 +337,12 @@ impl Turn {
     }
 
     fn is_clock_paused(&self) -> bool {
-        // Find out whether this phase tests the change. Withdrawing services does not, and neither
-        // does waiting for the withdrawn services to return.
+        // Check whether the current phase is one that tests the change.
         let is_extension = matches!(self.phase, TurnPhase::Command | TurnPhase::Verifying)
             || self.phase == TurnPhase::Returning && !self.plan.withholds;
-        // Stop pausing the timeout in such a phase after `EXTENSION_MAX`. The change itself might
-        // have disconnected this host, and the turn must then time out in order to roll back.
+        // While the change is being tested, pause the timeout for at most `EXTENSION_MAX`. The
+        // change itself might have disconnected this host, and the turn must then time out in order
+        // to roll back.
         if is_extension && self.clock.waited >= EXTENSION_MAX {
             return false;
         }
@@ -512,9 +514,9 @@ impl Turn {
 
     fn await_return(&mut self, observed: &Observation) -> TurnAction {
         if self.task == Task::Failed {
-            // `verify` has failed after passing earlier. If the cluster or the daemon was recently
-            // unreachable, restart verification instead of failing the turn. The outage may have
-            // kept the service from being announced, and so caused the failure.
+            // `verify` passed earlier, but has now failed. If the cluster or the daemon was
+            // recently unreachable, restart verification instead of failing the turn. `verify`
+            // might have failed only because the service could not be announced.
             if self.has_recent_outage() {
                 return self.continue_with(TurnPhase::Verifying, observed);
             }
@@ -599,8 +601,9 @@ impl Turn {
     /// Returns whether passing `verify` is enough for the turn to succeed, even if a service stays
     /// unannounced.
     fn is_judged_by_verify(&self) -> bool {
-        // Do not fail a rollback over an unannounced service. The hook would only repeat the
-        // rollback, without bringing the service back.
+        // Accept a rollback that passes `verify`, even if a service's announcement does not return.
+        // Reporting a failure would only make the hook roll back again, which would not restore the
+        // service.
         self.plan.is_rollback && self.plan.has_verify
     }
 

@@ -12,10 +12,11 @@ use crate::fleet::rollout::coordinator::rules::Rule;
 /// `etcd-announce@.service`.
 const RESTART_GRACE: Duration = Duration::from_secs(7);
 
-/// The time that a service gets to exit after a hook's command that might have signalled it.
+/// The time after a hook's command ends during which a service's exit is attributed to a signal
+/// from that command.
 ///
-/// If it exits within this time and systemd gives no cause, the stop counts as deliberate. The turn
-/// then does not wait for the service to return.
+/// Such an exit counts as deliberate, so the turn does not wait for the service to return. This
+/// heuristic is used only if systemd does not report why the service stopped.
 const SIGNAL_DELAY: Duration = Duration::from_millis(500);
 
 /// The time to wait for another host to take over when the only instance of a service has died.
@@ -35,7 +36,8 @@ pub(super) struct TrackedService {
     /// ended.
     running_for: Duration,
     stopped_for: Duration,
-    /// The time since the service died. A restart does not reset it, so that a crash loop also fails the turn.
+    /// The time since the service first died in this turn. A restart does not reset this time, so a
+    /// service in a crash loop still counts as dead.
     dead_for: Option<Duration>,
 }
 
@@ -109,9 +111,9 @@ impl TrackedService {
         let is_stop_requested = self.status.stop == Some(StopRequest::Stop);
 
         match self.status.unit {
-            // Count the exit as a crash, unless a stop was requested. Require `has_started`,
-            // because an announcer from before the hook's command would be reporting an earlier
-            // stop.
+            // Count the exit as a crash, unless the service's announcer reports a stop request.
+            // Ignore that report if the announcer started before the hook's command, because it
+            // then describes an earlier stop.
             UnitProgress::Died => !(is_stop_requested && self.has_started),
             // Ignore a failure during a requested stop, because a process may exit with an error when told to stop.
             UnitProgress::Failed => {
@@ -122,13 +124,13 @@ impl TrackedService {
             // because, after a clean exit, systemd forgets that the unit had started.
             UnitProgress::Stopped if self.status.stop == Some(StopRequest::Restart) => true,
             UnitProgress::Starting | UnitProgress::Running => false,
-            // The unit's state does not show whether the service has crashed. Assume a crash if its
-            // announcer has exited without a stop request, or was replaced.
+            // The unit's state does not show whether the service has crashed. Assume a crash if the
+            // service's announcer has exited or restarted although no stop was requested.
             UnitProgress::Unknown | UnitProgress::Stopped => {
                 let has_ended =
                     self.has_started && !is_running(&self.status) && self.status.stop.is_none();
-                // This evidence is weak, because an announcer can restart while its service is
-                // fine. Use it only after `verify` has passed.
+                // This is weak evidence, because an announcer can also restart while its service is
+                // healthy. Ignore it until `verify` has passed (the `Returning` phase).
                 phase == TurnPhase::Returning && (has_ended || was_replaced)
             }
         }
@@ -190,9 +192,11 @@ impl TrackedService {
         match self.status.stop {
             Some(StopRequest::Stop) => true,
             Some(StopRequest::Restart) => false,
-            // systemd has not said why the service stopped, but the hook's command may have stopped
-            // it on purpose with a signal. Assume so if the service stopped within `SIGNAL_DELAY`
-            // of the command's end, and has not restarted since the command began.
+            // systemd gave no reason for the stop. Assume that the hook's command stopped the
+            // service on purpose if both of these hold:
+            //
+            // - The service has not restarted since the command began.
+            // - The service outlived the command by at most `SIGNAL_DELAY`.
             None => !self.has_started && self.running_for <= SIGNAL_DELAY,
         }
     }

@@ -132,8 +132,8 @@ impl Run {
                 self.enqueue_past(listing.missed(self.ledger.known(), handled));
             }
             // Ignore a listing that comes from another cluster, or that is older than the changes
-            // already handled. Either condition also breaks the hook's watch, and is dealt with
-            // when the watch reconnects.
+            // already handled. `handle_established` detects both cases when the watch reconnects,
+            // and rereads all keys.
             Ok(_) => {}
             Err(error) => self.print(&format!("cannot compare the keys with the state: {error}")),
         }
@@ -151,10 +151,11 @@ impl Run {
             .collect();
     }
 
-    /// Queues the changes that the hook missed when its watch fell behind the cluster's history.
+    /// Queues the changes that the watch missed because the cluster had already discarded their
+    /// events.
     ///
-    /// `read` is the data that was fetched to find those changes, or `None` if a compaction made
-    /// the fetch fail.
+    /// `read` holds the keys and events from which to reconstruct those changes. It is `None` if
+    /// reading them failed because of a compaction.
     pub(super) fn handle_gap(&mut self, read: Option<CatchUp>) {
         let Some(CatchUp {
             mut listing,
@@ -162,15 +163,17 @@ impl Run {
             exempts_ahead,
         }) = read
         else {
-            // Restart the watch, to learn the oldest revision that is still available.
+            // A compaction has removed the revision that was being read. Restart the watch: it will
+            // fail again, and its error gives the oldest revision that can still be read.
             return self.resume();
         };
 
         self.omit_nul(&mut listing);
         self.note_store(&listing);
         if self.plan.subject.api == Api::V3 && !exempts_ahead {
-            // Repeat any handled changes that are newer than the listing. Otherwise the listing's
-            // outdated values would be the last ones that the command sees.
+            // A v3 listing can be from a past revision, so the hook might already have handled
+            // newer changes. Run the command for those changes again, so that it sees the newest
+            // values last.
             self.ledger.forget_ahead();
         }
 

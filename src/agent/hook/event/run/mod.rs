@@ -56,10 +56,10 @@ pub(crate) enum RunError {
 /// The way in which the event loop gets its next changes: from a watch, from a full read, or after a retry delay.
 enum Source {
     Watch(Watch),
-    /// A read of all keys, to find changes that the watch cannot deliver. It starts once all
+    /// A read of all keys, to find changes that the watch cannot deliver. The read starts once all
     /// received changes are handled.
     ///
-    /// The value is the oldest index from which the member can still replay events, if known.
+    /// Holds the oldest index from which the member can still replay events, if known.
     Relist(Option<u64>),
     /// A failed watch, to be restarted at this time.
     Retry(Instant),
@@ -86,8 +86,8 @@ struct Run {
     /// Whether to reread the keys and compare them with the versions already handled. This finds
     /// changes that the watch skipped while the hook lacked read permission.
     needs_audit: bool,
-    /// Whether the hook has reread all keys to check for missed changes. Reset whenever the watch
-    /// may have skipped events.
+    /// Whether the last check for missed changes is still valid, so that the keys need not be
+    /// reread. Reset whenever the watch might have skipped events.
     is_audited: bool,
     /// The warnings printed so far, kept to avoid repeating them.
     warnings: Warnings,
@@ -185,7 +185,7 @@ fn restore(plan: &Plan, loaded: Loaded, print: PrintLine) -> Result<Option<Ledge
             print(Some(name), &text);
             Ok(None)
         }
-        // `exec-watch` gets the path from the user, who may have mistyped it.
+        // Fail for `exec-watch`, because the user may have mistyped the state file's path.
         None => Err(RunError::State(StateError::OtherSubject(
             path, found, subject,
         ))),

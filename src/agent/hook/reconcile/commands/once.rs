@@ -42,8 +42,7 @@ use crate::fleet::rollout::{Gap, ListedRollout, Phase, View};
 /// The pause between two attempts to write the files.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// The polling interval for the file lock that keeps a hook from starting while `etcdctl hook
-/// write` works on it. See `lock_gate`.
+/// The delay before `lock_gate` retries a file lock that is already held.
 const GATE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The reason why a hook's files were not written.
@@ -103,9 +102,9 @@ pub(crate) async fn write_once(
             done => return done,
         };
 
-        // The write is blocked, but the service can start if it already has usable files. Those of
-        // the previous hook definition count too: after an edit of the output paths, the service
-        // uses the old paths until this host gets its turn.
+        // Stop waiting if usable files already exist, because the service can start with them. Also
+        // accept the files of the hook's previous definition: if the output paths were edited, the
+        // service uses the old paths until this host gets its turn.
         if has_usable_files(&plan) || plan.previous.as_deref().is_some_and(has_usable_files) {
             print(
                 Some(&plan.name),
@@ -177,8 +176,8 @@ async fn try_write(
         recovery: TrialRecovery::default(),
     };
 
-    // This one-shot command can neither take a turn nor roll back. If the hook needs either, leave
-    // all changes after its first run to `etcd-hooks.service`.
+    // Only `etcd-hooks.service` can take turns or roll back. If the hook needs either and has run
+    // before, apply no changes here, and only restore missing files.
     let needs_service = plan.at_once.is_some() || plan.rolls_back;
     if needs_service && !is_first_run(&attempt) {
         return restore_lost_files(&mut attempt).await;
@@ -222,7 +221,7 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
         return Ok(attempt.restore().await?);
     }
 
-    // There are no saved files to restore, so render the lost files from the current keys.
+    // There is no saved copy of the missing output files, so render them from the current keys.
     let prepared = render(attempt).await?;
     let is_settled = matches!(attempt.record.progress, None | Some(Progress::Settled));
     let is_unchanged = prepared.files.as_ref().is_ok_and(|files| {
@@ -230,8 +229,8 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
             attempt.record.files.get(&file.dest) == Some(&digest([file.content.as_bytes()]))
         })
     });
-    // Only `etcd-hooks.service` may apply a change. Refuse if an earlier change has failed or is
-    // unfinished, or if the result differs from what the hook last wrote.
+    // Only recreate what the hook last wrote, and leave real changes to `etcd-hooks.service`. So
+    // refuse if the rendered files differ, or if an earlier change has failed or is unfinished.
     if !is_settled || !is_unchanged {
         return Err(needs_service);
     }
@@ -360,9 +359,9 @@ fn has_usable_files(plan: &StatePlan) -> bool {
     let bytes = fs::read(&plan.state).unwrap_or_default();
     let record: RenderRecord = serde_json::from_slice(&bytes).unwrap_or_default();
 
-    // After a failed change, the last good files are enough. A rollback deletes the files that the
-    // change added, and restarts the service. Waiting for the deleted files would block that
-    // restart if the service runs `hook write` in `ExecStartPre`.
+    // After a failed change, do not require the files that the change added, because a rollback
+    // deletes them. A service that runs `hook write` in `ExecStartPre` would wait for those files,
+    // so the rollback could not restart it.
     let has_failed =
         record.has_rolled_back() || matches!(record.progress, Some(Progress::Failed { .. }));
     if plan.rolls_back && has_failed && has_good_files(plan, &record) {

@@ -93,8 +93,8 @@ impl<'a> Review<'a> {
             .any(|(key, _)| subjects.iter().any(|subject| subject.has_key(key)))
     }
 
-    /// Checks that the hook's `vars`, and those of its templates that are stored in keys, are still
-    /// valid after the proposed change.
+    /// Checks that the proposed change does not break the hook's `vars` or templates. Only
+    /// templates that are stored in keys are checked.
     ///
     /// `is_guessed` means that the hook's settings, such as `syntax`, had to be guessed.
     pub(crate) async fn check(&mut self, hook: &RenderingHook, is_guessed: bool) {
@@ -136,7 +136,8 @@ impl<'a> Review<'a> {
 
         for (key, value) in self.list_changes() {
             let is_template = inputs.templates.iter().any(|template| template.key == key);
-            // Let `${host}` in a pattern match any name, to cover hosts that have not joined yet.
+            // Check only the keys that hold variables. `is_vars_key` accepts any host name for
+            // `${host}`, so this includes the variables of hosts that have not joined yet.
             if is_template || !inputs.vars.iter().any(|pattern| is_vars_key(pattern, key)) {
                 continue;
             }

@@ -47,24 +47,25 @@ pub(crate) struct TrialTerms {
     /// Whether the command needs the host-wide lock that keeps the commands of different rollouts
     /// from overlapping.
     pub(crate) is_exclusive: bool,
-    /// Lets the turn stop waiting for `verify` when a newer change supersedes it. Holds a receiver
-    /// of newly rendered files, and the digest of the files being applied to compare them with.
+    /// A channel of newly rendered files, and the digest of the files that this turn applies. If
+    /// files with a different digest arrive, the turn can stop waiting for `verify`.
     pub(crate) renderings: Option<(watch::Receiver<Option<Prepared>>, String)>,
     /// The information that the cluster sent when it granted the turn, such as which services may
     /// be withdrawn. Empty below cluster version 6.
     pub(crate) granted: TurnTerms,
     /// The digest of the key values that last succeeded on all hosts of the rollout.
     pub(crate) proven: Option<String>,
-    /// Whether this rollback undoes a failed change, rather than replacing lost files.
+    /// Whether files are being restored because a change failed, rather than because they were
+    /// lost.
     ///
-    /// Undoing a change prefers the files that last succeeded on all hosts. Files that succeeded
-    /// only on this host could still be faulty.
+    /// If true, the hook first tries the files that last succeeded on all hosts. Files that
+    /// succeeded only on this host could still be faulty.
     pub(crate) undoes_change: bool,
     /// Whether a rollback skips `verify`, because `verify` is known to fail even with the last good
     /// files.
     pub(crate) skips_verify: bool,
-    /// The rollout's identifier, and a request with which this host checks that it still holds its
-    /// turn.
+    /// The request that asks the cluster whether this host still holds its turn. The `Group`
+    /// identifies the rollout.
     pub(crate) confirmation: Option<(Group, Request)>,
 }
 
@@ -77,10 +78,11 @@ pub(crate) struct Activation {
     process: TurnProcess,
     /// The host-wide lock that serializes the commands of different rollouts.
     lock: Option<Lock>,
-    /// The lock that keeps one hook's `command` from loading another hook's unchecked files. Hooks
-    /// share it if their `check` runs the same program, such as `nginx`.
+    /// The lock that keeps other hooks from reloading the same service while this hook's new files
+    /// are installed but not yet checked. It is held from before the files are installed until
+    /// `command` ends.
     ///
-    /// It is held from before the files are installed until `command` ends.
+    /// Hooks use the same lock if their `check` runs the same program, such as `nginx`.
     pub(crate) service_lock: Option<Lock>,
     /// The outcome and output of the last failed command or `verify`. A success clears it.
     failure: Option<(Outcome, String)>,
@@ -119,12 +121,12 @@ impl Activation {
             return;
         }
 
-        // Files that are already on disk do not count as newer. Otherwise, reverting the keys
-        // during a rollback would abort the rollback's `verify`.
+        // Do not end the turn early for files that need no write. For example, undoing a key change
+        // during a rollback renders the same files that the rollback has just restored.
         let needs_no_write =
             |file: &Rendered| file.is_in_place() || is_left_alone(plan, record, file);
         let differ = |files: &Vec<Rendered>| files.is_empty() || !files.iter().all(needs_no_write);
-        // If a key change has produced different files, the turn can end early to apply them.
+        // If a key change has altered the rendered files, the turn can end early to apply them.
         self.has_newer_files = renderings
             .borrow_and_update()
             .as_ref()
@@ -137,11 +139,11 @@ impl Activation {
 }
 
 impl Attempt {
-    /// Begins a turn by withdrawing the services' announcements, and returns once the hook's output
-    /// files may be replaced.
+    /// Begins a turn by withdrawing the services' announcements. Returns once the hook's output
+    /// files are allowed to be replaced.
     ///
-    /// Set `is_resumed` if the hook's command has already succeeded with the new files, or if only
-    /// `verify` needs to run. The turn then skips both the withdrawal and the command.
+    /// If `is_resumed` is set, the turn skips the withdrawal and the hook's command, and starts at
+    /// `verify`. Use this, for example, if the command has already succeeded with the new files.
     pub(crate) async fn withdraw(
         &mut self,
         terms: &TrialTerms,
@@ -218,9 +220,9 @@ impl Attempt {
         let announced = list_announced(&self.client).await;
         let services = &self.record.services;
 
-        // One announced service is enough, because another hook could be keeping the others down. A
-        // host that counts as not recovered reruns the command, which could restart a service's
-        // last healthy instance.
+        // Count the host as recovered if any of the services is announced, because another hook
+        // could be keeping the rest down. Requiring all of them would repeat the rollback, which
+        // could restart a service's last healthy instance.
         services.is_empty() || services.iter().any(|service| announced.contains(service))
     }
 
@@ -254,9 +256,9 @@ impl Attempt {
     ) -> Result<(), ApplyError> {
         if !turn.is_withholding() {
             if !self.record.services.is_empty() {
-                // An empty selection withdraws nothing, but tells the announcers that a turn is
-                // running. A stopping announcer then tries for longer to remove its key. This is
-                // only a hint, so ignore an error.
+                // Tell the announcers that a turn is running, without withdrawing any service. A
+                // stopping announcer then tries for longer to remove its key. Ignore an error,
+                // because this is only a hint.
                 let _ = self.withhold(Selection::default());
             }
             return Ok(());
@@ -266,8 +268,9 @@ impl Attempt {
         let may_postpone = !keys.is_empty() && !terms.is_rollback && !terms.granted.is_overridden;
         if !keys.is_empty() {
             self.log(&format!("withdrawing {}", keys.join(", ")));
-            // Save the list of services first, because a restarted hook cannot rediscover withdrawn
-            // services. If saving keeps failing, a later save reports the error.
+            // Save the list of services before withdrawing them, because a restarted hook cannot
+            // rediscover withdrawn services. Ignore an error here: if it persists, a later save
+            // reports it.
             let _ = self.save().await;
         }
 
@@ -346,8 +349,8 @@ impl Attempt {
             activation.failure = Some((outcome, self.output.take()));
         }
 
-        // In this phase, `verify` has already passed once. Check that the cluster is reachable, so
-        // that a new cluster outage is not mistaken for a failure of the service.
+        // `verify` passed earlier in this turn, but has now failed. Check that the cluster is
+        // reachable, so that the service is not blamed for a cluster outage.
         if activation.turn.phase() == TurnPhase::Returning {
             activation.observer.probe_cluster().await;
         }

@@ -58,14 +58,15 @@ pub(crate) struct TrialRecovery {
     /// The last successfully applied files, if they have yet to be saved to disk for a future
     /// rollback.
     pub(crate) unsaved: Option<FileSet>,
-    /// The files that last succeeded on all hosts, if the rollback has chosen them as its target.
-    /// If `None`, a rollback restores the files that last succeeded on this host.
+    /// The files that last succeeded on all hosts. Set once a rollback chooses to restore them. If
+    /// `None`, the rollback restores the files that last succeeded on this host.
     pub(crate) proven: Option<FileSet>,
     /// Open handles to the replaced files, which keep their disk space allocated. A rollback closes
     /// the handles first, so that it has room even on a full disk.
     pub(crate) replaced: Vec<File>,
-    /// Whether the last rollback failed only after its command had succeeded, for example in
-    /// `verify`. If the service was just slow to start, the next attempt can skip the command.
+    /// Whether the last rollback ran the hook's command successfully, but failed in a later step
+    /// such as `verify`. If the service has recovered since, a retry of the rollback can skip the
+    /// command.
     pub(crate) has_run_rollback: bool,
     pub(crate) withheld: Withheld,
 }
@@ -140,7 +141,8 @@ pub(crate) enum ApplyError {
     Held(String),
     #[error("cannot write the state file {0}: {1}")]
     Record(PathBuf, std::io::Error),
-    /// A template's check rejected the new file for this path.
+    /// A template's check command rejected the new file. Holds the file's destination path, and how
+    /// the command ended.
     #[error("the check of the new {0} {1}; no file was replaced")]
     Check(String, Outcome),
     #[error("the check of the new files {0}; restored the old files, and ran no command")]
@@ -344,8 +346,8 @@ impl Attempt {
 
         let before = self.record.clone();
         let new = self.begin_replacing(change).await;
-        // On an error, reset `self.record`, which `begin_replacing` has modified. No file has been
-        // replaced for good, so the record must not trigger a rollback.
+        // On an error, undo the edits that `begin_replacing` made to `self.record`. The new files
+        // were never committed, so the record must not show an unfinished change to roll back.
         let new = new.inspect_err(|_| self.record = before)?;
 
         match change.installed.take() {
@@ -463,8 +465,10 @@ impl Attempt {
         }
     }
 
-    /// Refuses to overwrite another program's file if the hook seems to use the wrong API (v2 or
-    /// v3). Call this when the hook has found none of its keys.
+    /// Prevents a hook that uses the wrong API (v2 or v3) from overwriting another program's file
+    /// with content rendered from no keys.
+    ///
+    /// Call this when the hook has found none of its keys.
     async fn refuse_unmanaged_overwrite(&self, changed: &[&Path]) -> Result<(), ApplyError> {
         // Protect only non-empty files that this hook did not write.
         let is_foreign = |dest: &&&Path| {
@@ -475,8 +479,9 @@ impl Attempt {
             return Ok(());
         };
 
-        // Refuse if the keys turn up elsewhere, such as in the other keyspace, or if no member
-        // responds to the search.
+        // Look for the hook's keys elsewhere, such as in the other keyspace. If they exist there,
+        // the hook is probably misconfigured, so refuse to overwrite the file. Also refuse if the
+        // cluster is unavailable.
         let reason = match elsewhere::find(&self.client, &self.plan.subject).await {
             Ok(None) => return Ok(()),
             Ok(Some(warning)) => warning,
@@ -494,8 +499,8 @@ impl Attempt {
         Box::pin(command::run(spec, self.begin_input(), self.stage.clone())).await
     }
 
-    /// Clears the captured output of the previous command, and returns the `Input` for the next
-    /// command.
+    /// Returns the `Input` for the next command. The commands share one buffer for captured output,
+    /// so this first clears that buffer.
     pub(crate) fn begin_input(&self) -> Input {
         self.output.take();
         Input {
@@ -552,8 +557,8 @@ fn write_new(
     restore_old_files(plan)?;
     plan.create_directories()?;
 
-    // Delaying the sync keeps a file open for writing, and such a file cannot be executed. A
-    // `check` command might execute it, so do not delay if there is one.
+    // Do not delay `fsync` if a `check` command might execute one of the new files. Each file stays
+    // open for writing until it is synced, and Linux refuses to execute such a file.
     let has_checks = plan.files.iter().any(|file| file.check.is_some());
     let is_sync_delayed = overlaps_disk_work(plan) && !has_checks;
 

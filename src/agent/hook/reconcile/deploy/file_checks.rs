@@ -14,17 +14,18 @@ use crate::agent::hook::reconcile::plan::FilePlan;
 use crate::agent::hook::reconcile::storage::unchecked::UncheckedFiles;
 use crate::agent::hook::shutdown::Stage;
 
-/// The maximum wait for the lock in `lock_service`. After this time, a hook proceeds without the
-/// lock, to avoid a deadlock between hooks.
+/// The maximum wait for the lock that serializes hooks whose `check` runs the same program. After
+/// this time, a hook proceeds without the lock, to avoid a deadlock.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// The polling interval while another hook holds a service's lock.
 const LOCK_EVERY: Duration = Duration::from_millis(50);
 
-/// The time that a service gets to finish another hook's reload, before this hook installs
-/// unchecked files. The other hook's command may have returned right after sending a reload signal.
+/// The extra delay in `lock_service` after it has waited for another hook to release the lock.
 ///
-/// Applies only if `lock_service` had to wait for that hook.
+/// The service could still be reloading, because the other hook's command can return right after
+/// sending a reload signal. Without the delay, that reload could read this hook's new files before
+/// they are checked.
 const RELOAD_GRACE: Duration = Duration::from_secs(1);
 
 impl Attempt {

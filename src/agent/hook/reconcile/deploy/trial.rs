@@ -59,8 +59,9 @@ impl Attempt {
                     .then(|| FileSet::load(&plan, &record).ok())?
             });
 
-            // An edited hook can roll back even if its files stay the same, because the rollback
-            // runs the commands of its previous definition.
+            // If the hook's definition was edited, allow a rollback even if the rendered files are
+            // unchanged. The rollback still has an effect, because it runs the previous
+            // definition's commands.
             let has_previous = good.is_some() && plan.find_previous(&record).is_some();
             let mut dests = plan.files.iter().map(|file| &file.dest);
             Ok(Comparison {
@@ -98,8 +99,8 @@ impl Attempt {
     /// Installs the newly rendered files, and runs the hook's command and `verify`. Returns false
     /// if there was nothing to do.
     ///
-    /// If this fails after it has begun to replace files, the command stays pending for the next
-    /// attempt.
+    /// If this fails after it has begun to replace files, `is_command_pending` stays set. The next
+    /// attempt then knows that the change is unfinished, even if the files are up to date.
     pub(crate) async fn try_state(
         &mut self,
         prepared: Prepared,
@@ -137,15 +138,16 @@ impl Attempt {
             }
         }
 
-        // A hook with `verify`, rollback or `rollout` runs its command even if the files on disk
-        // are already up to date.
+        // Run the command even if the files are up to date. This applies to a hook with `verify`,
+        // rollback or `rollout`, and to a hook whose command must be tested after an edit.
         change.is_forced = self.plan.is_guarded() || untried == UntriedSteps::Command;
 
         // Run the check before withdrawing the services, so that invalid files cause no downtime.
         Box::pin(self.check_together(&mut change)).await?;
 
-        // Do not repeat a command that ran before the hook was interrupted, such as one that
-        // rebooted the host. Repeat it only if the hook has a `verify` that does not pass.
+        // Skip the command if it already ran before the hook was interrupted, provided that
+        // `verify` (if any) passes. Otherwise a command that reboots the host would run again after
+        // the reboot.
         let is_resumed =
             has_run && (self.plan.verify.is_none() || self.probe_service().await == Some(true));
         let mut activation = self.withdraw(terms, is_resumed).await?;
@@ -211,14 +213,14 @@ impl Attempt {
         }
 
         if self.plan.verify.is_some() {
-            // The service is not restarted, so `verify` need not keep passing for any time, unless
-            // the hook sets `healthy-for`.
+            // Default `healthy-for` to zero, because the service is not restarted. One successful
+            // run of `verify` is then enough.
             let terms = TrialTerms {
                 hold: self.plan.hook.healthy_for.unwrap_or_default(),
                 ..terms.clone()
             };
-            // Run only `verify`. Passing `true` leaves the services announced, and skips the
-            // command.
+            // Run only `verify`. With `is_resumed` set to `true`, these two calls neither withdraw
+            // the services nor run the hook's command.
             let mut activation = self.withdraw(&terms, true).await?;
             self.activate(&mut activation).await?;
         }
@@ -274,7 +276,8 @@ impl Attempt {
 
         let plan = Arc::clone(&self.plan);
         let mut files = in_thread(move || FileSet::capture(&plan)).await?;
-        // If another program has edited a file, keep the template's output instead of the edit.
+        // If another program has edited a file, use the template's output as the rollback copy, so
+        // that a rollback does not restore the edit.
         for file in &change.edited {
             files.set_content(file);
         }
@@ -315,8 +318,9 @@ impl Attempt {
 
     /// Chooses the files for a rollback, preferring those that last succeeded on all hosts.
     async fn choose_rollback_files(&mut self) {
-        // If `proven` is set, a rollback to those files has just failed, perhaps because their
-        // values are obsolete. Clear it, to use the files that last succeeded on this host.
+        // If `proven` is still set, the previous rollback tried the files that last succeeded on
+        // all hosts, and failed. Those files could be obsolete, so fall back to the files that last
+        // succeeded on this host.
         if self.recovery.proven.take().is_some() {
             return;
         }
@@ -398,9 +402,9 @@ impl Attempt {
             let _ = self.save().await;
         }
 
-        // Do not repeat a rollback that has already restored the files and run the command, if the
-        // service has recovered since. A healthy service alone proves nothing, because it might
-        // still have the bad files loaded.
+        // Skip the restore if an earlier rollback attempt has restored the files and run the
+        // command, and the service is now healthy. The command must have run, because even a
+        // healthy service could otherwise still have the bad files loaded.
         let is_resumed = self.recovery.has_run_rollback
             && !self.lacks_good_files().await
             && self.has_recovered().await;

@@ -31,18 +31,19 @@ impl Attempt {
         self.recovery.withheld = Withheld::default();
     }
 
-    /// Allows the hook's services to be announced again, unless they must wait for an unfinished
-    /// change.
+    /// Allows the hook's services to be announced again. Does nothing if the hook has a `services`
+    /// list and a change is unfinished, because services with unverified files must get no traffic.
     pub(crate) fn release_unless_pending(&mut self) {
-        // `names` holds the services from the hook's `services` setting. While the command is
-        // pending, their files are unverified, so they must get no traffic.
         if !self.record.is_command_pending || self.recovery.withheld.selection.names.is_empty() {
             self.release_services();
         }
     }
 
-    /// After the hook restarts, takes over or releases the file that tells announcers not to
-    /// announce the hook's services.
+    /// Takes over the lease file when the hook restarts. That file keeps the hook's services
+    /// unannounced.
+    ///
+    /// Rewrites the file if the services must still wait for an unfinished change. Otherwise
+    /// removes any leftover file, if the hook uses `rollout`.
     pub(crate) fn inherit_lease(&mut self) {
         if self.plan.withholds() && self.record.is_command_pending {
             // The change is unfinished, so keep clients away until the files are verified.
@@ -58,8 +59,10 @@ impl Attempt {
         }
     }
 
-    /// Stops renewing the file that tells announcers to keep the services withdrawn, but does not
-    /// delete it. If the hook restarts before the file expires, the hook can resume renewing it.
+    /// Stops renewing the lease file, but does not remove it.
+    ///
+    /// The file keeps the hook's services unannounced until its TTL expires. This gives a restarted
+    /// hook time to take over the file.
     pub(crate) fn abandon_lease(&mut self) {
         if let Some(lease) = self.recovery.withheld.lease.take() {
             lease.abandon();

@@ -86,8 +86,8 @@ pub(crate) struct Follower {
     /// The store index from which the keys have been watched without interruption.
     start: u64,
     waiting: Vec<TreeRequest>,
-    /// The next time to ask the members whether the watches have caught up. Used only while a
-    /// snapshot of the keys is waiting for the watches.
+    /// The next time to ask the members whether the watches have delivered all events up to the
+    /// store index `replica.barrier`. Used only while that barrier is set.
     probe_at: Instant,
     /// The deadline for all watches to reach `replica.barrier`, the store index of the next
     /// snapshot of the keys. If the watches miss the deadline, the keys are reread from the
@@ -378,8 +378,8 @@ impl Follower {
 
         let is_linearizable = self.waiting.iter().any(|request| request.is_linearizable);
         if is_linearizable || !self.has_all_events() {
-            // Read all keys again, and notify the hooks if any key has changed. The watch will not
-            // report those changes, because it skips events that a full read already includes.
+            // Read all keys again. The watch will skip the changes that this read already includes,
+            // so notify the hooks here if any key has changed.
             let served = self.replica.snapshot();
             self.list(self.replica.index()).await?;
             let trees = served.zip(self.replica.snapshot());
@@ -394,8 +394,9 @@ impl Follower {
 
     /// Starts taking a consistent snapshot of the keys, at index `at_least` or later.
     ///
-    /// The watches advance independently, so the snapshot waits until all of them have reached one
-    /// index, the *barrier*. If no barrier can be found, all keys are reread instead.
+    /// The watches advance independently, so the snapshot waits until all of them have reached a
+    /// common index, the *barrier*. With v2, a member must supply that index. If that fails, all
+    /// keys are reread instead.
     async fn set_barrier(&mut self, at_least: u64) -> Result<(), Box<KeyReadError>> {
         let at_least = at_least.max(self.replica.index());
         self.replica.barrier = self.find_barrier(at_least).await;
@@ -424,8 +425,8 @@ impl Follower {
         let (member, _) = watched.max_by_key(|(_, part)| part.tree.index)?;
         let status = fetch_status(&self.client, member.as_ref()?).await.ok()?;
 
-        // Require oxetcd. Other servers may lose events, and cannot confirm that a watch has
-        // received all events up to this index.
+        // Use this index only if the server is oxetcd. The hook could also be connected to etcd,
+        // which can lose events and cannot confirm that a watch has caught up to an index.
         (status.is_oxetcd && status.index >= at_least).then_some(status.index)
     }
 
@@ -466,8 +467,9 @@ impl Follower {
         }
 
         if subject.api == Api::V3 {
-            // Check that no key changed between the revisions `reached` and `barrier`. A write
-            // makes the count `None`, and a deletion makes it lower than the cached count.
+            // The local copy is up to date if no watched key changed between the revisions
+            // `reached` and `barrier`. `count_if_unwritten` returns `None` if a key was written. To
+            // detect deletions, compare the cluster's number of keys with the local copy's.
             let count =
                 v3::count_if_unwritten(&self.client, subject, tree.coverage, *reached, barrier);
             return Ok(count.await? == Some(tree.range_keys));
@@ -488,8 +490,9 @@ impl Follower {
             return;
         };
 
-        // Label the snapshot with the index of the last change to the watched keys. After an
-        // interruption, use the store's index (`barrier`) instead, as a full reread would.
+        // Label the snapshot with the index of the last watch event or full read. After an
+        // interruption, use `barrier` instead, so that the snapshot gets the same index as if all
+        // keys had been reread.
         let is_live = self.phase == Phase::Live;
         let index = if is_live {
             self.replica.index()

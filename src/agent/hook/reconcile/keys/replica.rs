@@ -5,7 +5,8 @@
 //! must show all keys at the same store index.
 //!
 //! The hook therefore picks an index, the *barrier*, and buffers later events until all watches
-//! have reached it. The barrier never splits a transaction, and never precedes an applied event.
+//! have reached that index. The barrier is never in the middle of a transaction, and is at least
+//! the index of the newest event applied so far.
 
 use std::sync::Arc;
 
@@ -20,11 +21,11 @@ pub(crate) struct Replica {
     pub(crate) parts: Vec<Part>,
     pub(crate) warnings: Warnings,
     pub(crate) barrier: Option<u64>,
-    /// The changes that are too new for the snapshot being taken, each with the position of its
-    /// watch in `parts`. They wait here until all watches reach `barrier`, or `Follower` times out.
+    /// The changes that are buffered to keep them out of the snapshot being taken at store index
+    /// `barrier`. Each is paired with the position of its watch in `parts`.
     held: Vec<(usize, Changes)>,
-    /// The keys of all `parts`, merged into one tree. It is set only while the parts are known to
-    /// be consistent with each other.
+    /// The keys of all `parts` at one store index, merged into one tree. It is cleared whenever a
+    /// watch event changes a part.
     snapshot: Option<Arc<Tree>>,
 }
 
@@ -84,7 +85,7 @@ impl Replica {
     /// `trees` must already include every change received so far.
     ///
     /// Returns the highest index of the discarded events. The hook must still report that index as
-    /// applied, because an announcer can be waiting to hear that its write has taken effect.
+    /// applied, because an announcer could be waiting for confirmation of its write.
     pub(crate) fn replace(&mut self, trees: Vec<Tree>) -> Option<u64> {
         for (part, tree) in self.parts.iter_mut().zip(trees) {
             part.reached = tree.index;
@@ -111,9 +112,11 @@ impl Replica {
             Changes::V3(events) => {
                 let revision_of =
                     |event: &Event| to_index(event.kv.as_ref().map_or(0, |kv| kv.mod_revision));
-                // Drop late events that the tree already reflects. For example, a key is created
-                // and deleted again. A query then finds the keys unchanged, and advances `reached`
-                // before the watch delivers those two events.
+                // Drop events up to `part.reached`, because the tree is already current at that
+                // revision.
+                //
+                // Such late events occur if a key is created and then deleted. `Follower::probe`
+                // sees no net change, so it can advance `reached` before the two events arrive.
                 events.retain(|event| revision_of(event) > part.reached);
 
                 let due = events.partition_point(|event| revision_of(event) <= limit);
@@ -154,9 +157,8 @@ impl Replica {
         self.lift_barrier()
     }
 
-    /// Clears `barrier`, the index at which a snapshot of the keys was being taken. Returns the
-    /// later changes that were buffered to keep them out of that snapshot. The caller must apply
-    /// them.
+    /// Stops buffering changes, and returns those that were buffered to keep them out of a
+    /// snapshot. The caller must apply them.
     pub(crate) fn lift_barrier(&mut self) -> Vec<(usize, Changes)> {
         self.barrier = None;
         std::mem::take(&mut self.held)

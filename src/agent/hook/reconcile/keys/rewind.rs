@@ -20,10 +20,11 @@ use crate::fleet::rollout::View;
 enum PastSource {
     /// The store's own history of v2 events or v3 revisions.
     Store,
-    /// The store's history at a later index, in case the wanted index is no longer in it.
+    /// The store's history just before the next known write to the keys. Used when the wanted index
+    /// is too old to read.
     ///
-    /// For example, if index 100 is wanted and the next known write to the keys is at 900, they are
-    /// read at 899. This is a guess, which `read_past` verifies by digest.
+    /// For example, keys that were not written between indices 100 and 900 have the same values at
+    /// 899 as at 100. A write could be missed, so `read_past` verifies the values by digest.
     RecentStore,
     /// The audit log that `etcdctl history` shows. It has only the changes below the key prefixes
     /// that it tracks.
@@ -48,8 +49,9 @@ pub(crate) async fn read_past(
     ] {
         let mut parts = present.clone();
         for (part, subject) in parts.iter_mut().zip(subjects) {
-            // Ignore errors and timeouts, because the current values might already be the wanted
-            // ones. The digest comparison below rejects wrong values.
+            // If rewinding fails or times out, continue with `part` as it is, because its keys
+            // might not have changed since `wanted`. The digest comparison below rejects wrong
+            // values.
             let _ = timeout(
                 SETTLE_MAX,
                 rewind(client, subject, part, source, wanted.index),

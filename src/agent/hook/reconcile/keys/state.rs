@@ -99,16 +99,16 @@ pub(crate) async fn read_part(
     earlier: Option<&Tree>,
     warnings: &mut Warnings,
 ) -> Result<Tree, ReadError> {
-    // Missing permissions can hide some keys. `listed` says which keys this read covers, and
-    // `watched` says which keys a watch covers.
+    // Missing permissions can hide some of the hook's keys. `listed` is the part that this read can
+    // see, and `watched` is the part that a watch can see.
     let (mut tree, listed, watched) = if subject.api == Api::V2 {
         let (index, node, coverage) = listing::read_tree(client, subject, index).await?;
         (Tree::new(&subject.key, index, node), coverage, coverage)
     } else {
         let range = v3::read(client, subject, index).await?;
         let watched = range.coverage;
-        // The read can be complete even if the watch is not. For example, the watch covers only the
-        // keys below `/app`, and `/app` itself is known not to exist.
+        // Treat the read as complete if permissions hide no existing key. For example, a hook that
+        // can read only below `/app` misses nothing while `/app` itself does not exist.
         let listed = if range.is_whole {
             Coverage::Whole
         } else {
@@ -132,10 +132,12 @@ pub(crate) async fn read_part(
     Ok(tree)
 }
 
-/// Brings all trees in `parts` up to the store index of the last one, so that they form a
-/// consistent snapshot. On failure, returns the subject whose tree could not be updated.
+/// Brings all trees in `parts` up to the store index of the last tree, so that they form a
+/// consistent snapshot. `subjects` has the watched key of each tree. On failure, returns the key
+/// whose tree could not be updated.
 ///
-/// Replays the missed events or, if `may_compare` is set, rereads the trees and compares them.
+/// Normally replays the events that each tree has missed. If `may_compare` is set, rereads the tree
+/// instead, and fails if the tree has changed.
 async fn align<'s>(
     client: &Arc<Client>,
     subjects: &'s [Subject],
@@ -155,8 +157,9 @@ async fn align<'s>(
         }
 
         let is_aligned = if may_compare {
-            // Reread the tree, and accept it if nothing has changed. This is only a fallback,
-            // because it misses a key that existed only between the two reads.
+            // Replaying events has failed, so reread the tree and accept it if nothing has changed.
+            // This is only a fallback, because it misses a key that was created and deleted between
+            // the two reads.
             let mut warnings = Warnings::default();
             let again = read_part(client, subject, last.index, Some(&*part), &mut warnings).await;
             again.is_ok_and(|again| {

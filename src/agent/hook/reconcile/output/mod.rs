@@ -108,8 +108,10 @@ pub(crate) struct NewFile {
     pub(super) unsynced: Option<fs::File>,
 }
 
-/// A newly rendered file for the check command to validate. Its temporary name has the
-/// destination's extension, because the command may depend on it. The file is removed on drop.
+/// A temporary file with newly rendered content, for the check command to validate. The file is
+/// removed on drop.
+///
+/// It has the same extension as the destination, because some commands depend on the extension.
 pub(super) struct CheckedFile {
     pub(super) path: PathBuf,
     /// A guard that deletes the file on drop. Keep this field above `_directory`, because the
@@ -296,10 +298,10 @@ pub(super) fn create_directory_of(file: &Path) -> Result<(), WriteError> {
 }
 
 impl NewFile {
-    /// Stages the new file for the `check` command. Gives it a temporary name with the
-    /// destination's extension, because the command may depend on that extension.
+    /// Puts the new file at a temporary path for the `check` command to read. The path has the
+    /// destination's extension, because some commands depend on it.
     ///
-    /// If `directory` is given, copies the file there. If not, renames the file within the
+    /// Copies the file into `directory`, if given. Otherwise renames the file within the
     /// destination's directory.
     pub(super) fn begin_check(&self, directory: Option<&Path>) -> io::Result<CheckedFile> {
         let path = match directory {
@@ -420,7 +422,8 @@ pub(super) fn sync_each(files: Vec<(PathBuf, fs::File)>) -> Result<(), WriteErro
     })
 }
 
-/// Metadata that changes whenever a file is changed, replaced or removed.
+/// The inode, size and ctime of each file in a list, used to detect changes. An item is `None` if
+/// the file is missing or inaccessible.
 pub(super) type Signature = Vec<Option<[u64; 4]>>;
 
 /// Returns the inode, size and ctime of each file, for detecting changes.

@@ -37,8 +37,8 @@ pub(crate) struct Prepared {
     pub(crate) is_partial: bool,
     /// The part of the watched keys that the hook lacks permission to read or watch, if any.
     pub(crate) gap: Option<Gap>,
-    /// The reason why the hook must not apply this snapshot. Set if the cluster was replaced by a
-    /// new one that lacks keys that the hook used.
+    /// The reason why the hook must not apply this snapshot. Set if the cluster has been replaced,
+    /// and some of the hook's keys are missing from the new cluster.
     pub(crate) hold: Option<Hold>,
     /// Whether the hook's definition, which is stored in a key, differs from the definition that is
     /// running.
@@ -52,7 +52,8 @@ pub(crate) struct Prepared {
     /// The metadata of the hook's output and source files, for detecting later edits. It is taken
     /// before the templates are read, so that an edit during rendering is detected too.
     pub(crate) signature: Signature,
-    /// The result of rereading the hook file and its templates. Set only for a hook with `rollout`.
+    /// The result of checking the hook file and its templates for edits. Set only for a hook with
+    /// `rollout`.
     pub(crate) sources: SourceCheck,
 }
 
@@ -62,8 +63,8 @@ pub(crate) struct Prepared {
 pub(crate) struct SourceCheck {
     /// The digest of the hook's settings and template files.
     pub(crate) digest: String,
-    /// The sequence number of the last request that this hook has confirmed. `etcdctl rollout wait`
-    /// sends these requests to make hooks reread their files and keys.
+    /// The sequence number of the last request from `etcdctl rollout wait` for which this hook
+    /// confirmed that it is up to date.
     pub(crate) confirmed: u64,
     /// Whether the hook file on disk differs from the running version. Checked only when `etcdctl
     /// rollout wait` asks the hook to confirm that it is up to date.
@@ -71,11 +72,11 @@ pub(crate) struct SourceCheck {
 }
 
 impl SourceCheck {
-    /// Hashes the hook's settings and templates, and answers a pending request from
-    /// `etcdctl rollout wait` to confirm that the hook is up to date.
+    /// Hashes the hook's settings and templates. Also checks that the hook file on disk matches the
+    /// running hook, if `etcdctl rollout wait` has requested that check.
     ///
-    /// `probe` is the number of the latest request, and `confirmed` is that of the last confirmed
-    /// one.
+    /// Requests are numbered. `probe` is the latest request, and `confirmed` is the last request
+    /// whose check passed.
     pub(crate) fn run(plan: &StatePlan, probe: u64, confirmed: u64) -> Self {
         // Use a constant digest if the hook's definition is stored in a key. Edits to that
         // definition are already detected as key changes.
@@ -96,7 +97,8 @@ impl SourceCheck {
                 .map(|template| template.text),
         );
 
-        // Confirm a new request only if the hook file on disk still matches the running definition.
+        // If `etcdctl rollout wait` has asked whether the hook is up to date, compare the hook file
+        // on disk with the running definition. Leave the request unconfirmed if they differ.
         let is_outdated = probe != confirmed && !plan.is_file_current();
         Self {
             digest: digest(texts.iter().map(String::as_bytes)),
@@ -201,8 +203,8 @@ async fn run_job(
             .unwrap_or_else(PoisonError::into_inner)
     };
 
-    // `order_verdicts` records whether sorting mappings by key changes a template's output, which
-    // causes a warning. Carry it from job to job, because finding out takes a second rendering.
+    // Reuse the cached `order_verdicts`, because computing them takes a second rendering. They
+    // decide whether to warn that a template's output depends on the order of a mapping's keys.
     job.order_verdicts.clone_from(&lock_verdicts());
     let rendering = sandbox::run(job, tree).await?;
     lock_verdicts().clone_from(&rendering.order_verdicts);

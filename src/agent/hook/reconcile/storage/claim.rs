@@ -37,21 +37,22 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
     claims.collect()
 }
 
-/// Carries a pending command over from this hook's previous name. Otherwise, a renamed hook could
-/// find its files up to date, skip the command, and leave the service down.
+/// Marks a renamed hook's command as pending if it was still pending under the old name. Otherwise,
+/// the hook could find its files up to date, skip the command, and leave the service down. Applies
+/// only to a hook that is defined in a key.
 ///
-/// Call this before [`claim`], which overwrites the previous name in the lock files.
+/// Call this before [`claim`], which overwrites the old name in the lock files.
 pub(crate) fn inherit_pending_command(
     plan: &StatePlan,
     file: &RecordFile,
     record: &mut RenderRecord,
 ) -> Result<(), StateError> {
-    // Only a hook that is defined in a key inherits a command.
     if plan.hook.source.is_none() || !has_unfinished_predecessor(plan) {
         return Ok(());
     }
 
-    // Save at once, because the rename cannot be detected again after `claim` has run.
+    // Save the flag now, so that it survives a crash. Once `claim` has overwritten the lock files,
+    // a renamed hook can no longer find the record saved under its old name.
     record.is_command_pending = true;
     file.save(record).map_err(StateError::Write)
 }

@@ -17,7 +17,8 @@ use crate::agent::hook::reconcile::output::{self, Rendered, Signature, WriteErro
 use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
 use crate::fleet::report::Drift;
 
-/// A detector of changes that other programs make to a hook's output files.
+/// The state used to detect that another program has edited or removed a hook's output files, or
+/// changed their mode or owner.
 #[derive(Default)]
 pub(crate) struct DriftDetector {
     signature: Signature,
@@ -33,8 +34,8 @@ pub(crate) struct DriftDetector {
 }
 
 impl DriftDetector {
-    /// Returns whether the output files' metadata, or their digests in `record`, have changed since
-    /// the last call of `inspect`.
+    /// Returns whether the last result of `inspect` is outdated. It is outdated if the output
+    /// files' metadata has changed, or if `record` now expects different file contents.
     pub(crate) fn is_outdated(&self, plan: &StatePlan, record: &RenderRecord) -> bool {
         self.written != record.files || self.signature != plan.signature_of_files()
     }
@@ -46,8 +47,9 @@ impl DriftDetector {
         record: &RenderRecord,
         now: u64,
     ) -> BTreeMap<PathBuf, ForeignChange> {
-        // If the hook has rewritten a file, forget that the file once had its configured mode and
-        // owner. A rollback can restore an older mode, which must not be blamed on another program.
+        // After the hook has rewritten a file, do not report its mode or owner as drift until both
+        // have matched the hook's settings again. The hook itself might have restored an older mode
+        // in a rollback.
         for (dest, had_attributes) in &mut self.seen {
             *had_attributes &= self.written.get(dest) == record.files.get(dest);
         }
@@ -107,9 +109,9 @@ impl DriftDetector {
             return Some(Deviation::Content(content));
         }
 
-        // Report a wrong mode or owner as drift only if the file has matched the hook's `mode` and
-        // `owner` settings before. A file that never matched may be untouched, and differ only
-        // because someone edited those settings.
+        // Report a wrong mode or owner as drift only if both were correct at an earlier check.
+        // Otherwise, someone might have changed the hook's `mode` or `owner` setting rather than
+        // the file.
         (*had_attributes && !has_attributes).then_some(Deviation::Attributes)
     }
 
@@ -154,8 +156,9 @@ pub(crate) fn correct_attributes(
             continue;
         }
 
-        // Do not reapply a `mode` or `owner` setting that might have failed and been rolled back.
-        // That is possible if the setting differs from the file's last good version.
+        // If the hook uses rollback, apply the configured `mode` and `owner` only if the file's
+        // last good copy has them too. Otherwise, this could reapply a setting that was rolled
+        // back.
         if !plan.rolls_back || !FileSet::has_other_attributes(plan, file) {
             result = result.and(output::correct_attributes(
                 &file.dest, file.mode, file.owner,
@@ -193,8 +196,8 @@ fn merge(
         // the file's ctime, which may have advanced since the edit, for example through a `chmod`.
         Some(found) if found.deviation == known.deviation && !known.is_restored => Some(known),
         Some(found) => Some(found),
-        // The edit is gone, but the hook did not undo it: with `drift: report`, it leaves edited
-        // content alone. Forget the edit.
+        // The edit is gone. With `drift: report` the hook does not restore edited content, so
+        // forget the edit instead of recording it as restored.
         None if leaves_edits && matches!(known.deviation, Deviation::Content(_)) => None,
         // The edit is gone, normally because the hook has restored the file.
         None => Some(ForeignChange {

@@ -116,8 +116,8 @@ impl FileSet {
         write().map_err(|error| WriteError::new(&path, error))
     }
 
-    /// Completes this set of rollback files, by reading from disk each output file that the set
-    /// lacks. If an unfinished change has already replaced a file, reads the file's backup instead.
+    /// Adds each output file that is not yet in this rollback set, by reading the file from disk.
+    /// If an unfinished change has already replaced the file, reads its backup instead.
     fn complete(&mut self, plan: &StatePlan, record: &RenderRecord) -> Result<(), WriteError> {
         self.format = FORMAT;
         for file in &plan.files {
@@ -145,22 +145,24 @@ impl FileSet {
         Ok(())
     }
 
-    /// Sets the content that a rollback restores for `file` to the template's output. Call this if
-    /// the content that was saved from disk includes another program's edit, which a rollback must
-    /// not restore.
+    /// Replaces the rollback copy of `file` with the template's output.
+    ///
+    /// Call this if another program had edited the file before it was copied, so that a rollback
+    /// does not restore that edit.
     pub(crate) fn set_content(&mut self, file: &Rendered) {
         if let Some(Entry::File { base64, .. }) = self.files.get_mut(&file.dest) {
             *base64 = STANDARD.encode(&file.content);
         }
     }
 
-    /// Removes the files that another program has edited from this rollback set, so that a rollback
-    /// preserves the edits. Applies only to a hook with `drift: report`.
+    /// Excludes files from the rollback if another program has edited them, so that the edits are
+    /// preserved. Applies only to a hook with `drift: report`.
     pub(crate) fn without_edited(mut self, plan: &StatePlan, record: &RenderRecord) -> Self {
         if plan.leaves_edits() {
             self.files.retain(|dest, good| {
-                // Keep even an edited file if the hook's last write differs from the good copy,
-                // because the rollback must undo that write.
+                // Preserve an edit only if the hook's last write matches the rollback copy. If the
+                // hook has written other content since, the rollback must restore the file to undo
+                // that write.
                 let written = record.find_written(dest);
                 let was_written = written.is_some_and(|digest| good.has(digest));
                 let is_edited = match Entry::read(dest) {
@@ -181,11 +183,11 @@ impl FileSet {
             .collect()
     }
 
-    /// Records that these files replace `previous` as the last good files. `state` is the digest of
-    /// the keys from which these files were rendered.
+    /// Records that `self` replaces `previous` as the last good files. `state` is the digest of the
+    /// keys from which `self` was rendered.
     ///
-    /// Keeps the record of earlier files (`lineage`), so that a rollback can still return to the
-    /// files that last succeeded on all hosts.
+    /// Takes over the rollback history of `previous`, so that a rollback can still restore the
+    /// version that last succeeded on all hosts.
     pub(crate) fn follow(&mut self, previous: Self, state: &str) {
         let replaced = previous.to_contents();
         self.lineage = previous.lineage;
@@ -195,7 +197,11 @@ impl FileSet {
         self.lineage.add_state(state);
     }
 
-    /// Discards the older version of these files, unless a rollback needs it to return to `proven`.
+    /// Discards the saved older version of these files, unless a rollback needs it. The older
+    /// version is kept only if:
+    ///
+    /// - It was rendered from the `proven` values, and the files in `self` were not.
+    /// - It differs from the `wanted` files.
     ///
     /// `proven` is the digest of the key values that last succeeded on all hosts. `wanted` holds
     /// the digests of the files about to be applied.
@@ -206,8 +212,8 @@ impl FileSet {
             .into_earlier()
             .is_none_or(|earlier| earlier.has_digests(wanted))
         {
-            // Discard an older version that is unusable or equals `wanted`. Restoring identical
-            // files would undo nothing.
+            // Discard the older version if `into_earlier` cannot rebuild its files. Also discard it
+            // if it equals `wanted`, because restoring identical files would undo nothing.
             self.lineage.keep_proven(None);
         }
     }

@@ -19,9 +19,8 @@ pub(crate) type Contents = BTreeMap<PathBuf, String>;
 
 /// The data that lets a hook roll back to the files that last succeeded on all hosts.
 ///
-/// A change that has succeeded on this host may still fail on another, so `earlier` can keep one
-/// older set of files. Each set is identified by digests of the key values from which it was
-/// rendered.
+/// A change that has succeeded on this host can still fail on another, so `earlier` keeps the older
+/// files for that case.
 ///
 /// Releases older than 0.4.0 ignore this data, and drop it when they save.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,8 +42,8 @@ impl Lineage {
         self.values.is_empty()
     }
 
-    /// Records that a change has succeeded on this host. `contents` holds the replaced files, which
-    /// a rollback needs if the change later fails on another host.
+    /// Records that a change has succeeded on this host. `contents` holds the files as they were
+    /// before the change. A rollback needs them if the change later fails on another host.
     pub(crate) fn replace_files(&mut self, contents: Contents) {
         let values = std::mem::take(&mut self.values);
         // Do not overwrite files saved by an earlier change. A rollback must return to the version
@@ -54,8 +53,11 @@ impl Lineage {
         }
     }
 
-    /// Records that the last good files can be rendered from the version of the keys whose digest
-    /// is `state`.
+    /// Records that the last good files can be rendered from the key values whose digest is
+    /// `state`.
+    ///
+    /// The digest is later used to tell whether those files belong to a change that succeeded on
+    /// all hosts.
     pub(crate) fn add_state(&mut self, state: &str) {
         let values = to_values(state);
         self.values.retain(|known| *known != values);
@@ -63,8 +65,9 @@ impl Lineage {
         self.values.truncate(VERSIONS_MAX);
     }
 
-    /// Discards the older set of rendered files, unless it is the only copy of the version that
-    /// last succeeded on all hosts. `state` is the digest of that version's key values.
+    /// Keeps `self.earlier` only if a rollback needs those files to return to `state`.
+    ///
+    /// `state` is the digest of the key values that last succeeded on all hosts.
     pub(crate) fn keep_proven(&mut self, state: Option<&str>) {
         let is_proven =
             |values: &[String]| state.is_some_and(|state| values.contains(&to_values(state)));
@@ -92,9 +95,8 @@ impl Lineage {
     }
 }
 
-/// Extracts the digest of the keys and values from a `View::state` string, which has the form
-/// `<values>+<listing>`. The `<listing>` digest is dropped because it also covers empty
-/// directories, about which hosts may disagree. See `View::has_values_of`.
+/// Returns the digest of the keys and values, which is the part of `state` before the `+`. The part
+/// after the `+` also covers empty directories, on which hosts can disagree.
 fn to_values(state: &str) -> String {
     state.split('+').next().unwrap_or_default().to_owned()
 }

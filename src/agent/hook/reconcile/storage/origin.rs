@@ -105,11 +105,13 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
     }
 
     let is_takeover = origin.is_some_and(|origin| !origin.is_oxetcd) && tree.is_oxetcd;
-    // In these cases, assume that the new cluster was filled all at once, as from a backup.
+    // Check whether the cluster probably inherited its keys, instead of starting empty. Assume so
+    // if its id is unchanged, if it was migrated from etcd, or if its index shows a restore from a
+    // backup.
     let is_successor = !is_another || is_takeover || tree.index >= RESTORED_INDEX_MIN;
-    // `suffices` tests whether one key shows that the hook's data is back. A key without a TTL or
-    // lease does, because an operator wrote it. So does any key in a cluster that was filled all at
-    // once.
+    // Test whether `key` shows that the hook's keys have been restored. Normally only a key without
+    // a TTL or lease counts, because announcers recreate their expiring keys even in an empty
+    // cluster. If the cluster got all its keys at once, any existing key counts.
     let suffices = |key: &str| tree.is_permanent(key) || is_successor && tree.find(key).is_some();
 
     let hold = Hold {
@@ -117,8 +119,9 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
         ..Hold::default()
     };
     let Some(origin) = origin else {
-        // Releases up to 0.2.0 did not record which keys the hook used. Pause until any watched key
-        // shows that the data is back.
+        // Pause the hook until at least one watched key appears to have been restored. A check for
+        // each key is not possible, because releases up to 0.2.0 did not record which keys the hook
+        // used.
         return (!tree.list_keys().into_iter().any(suffices)).then_some(hold);
     };
 
@@ -133,8 +136,8 @@ fn compare(origin: Option<&Origin>, record: &RenderRecord, tree: &Tree) -> Optio
             .map(String::as_str)
             .filter(|key| is_within(key, &part.root));
         if !keys.clone().any(suffices) {
-            // Wait for every key. Announcers rewrite their keys one by one, and a load balancer
-            // must not get a partial list of backends.
+            // Wait until all keys that the hook used in this subtree are back. Announcers recreate
+            // their keys one by one, and a load balancer must not get a partial list of backends.
             missing.extend(keys.filter(|key| tree.find(key).is_none()));
         }
     }

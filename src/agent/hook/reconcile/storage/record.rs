@@ -61,9 +61,9 @@ pub(crate) struct RenderRecord {
     /// The services that the host announced before the pending change. Release 0.2.0 ignores this field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) services: Vec<LocalService>,
-    /// A digest of an interrupted change's files and settings. Set only if the command had already
-    /// succeeded, so that the change can resume without rerunning it. Release 0.2.0 ignores this
-    /// field.
+    /// A digest of the files and settings of a change that was interrupted after the hook's command
+    /// had succeeded. It lets the change resume without running the command again. Release 0.2.0
+    /// ignores this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) holding: Option<String>,
     /// The last external change to each output file. Release 0.3.0 ignores this field.
@@ -85,8 +85,8 @@ pub(crate) struct RenderRecord {
     /// than 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hook: Option<KeySource>,
-    /// Whether this record was reset by an edit of the hook's `key` setting, after the hook had
-    /// already succeeded. It keeps the next run from counting as the hook's first.
+    /// Whether the hook had succeeded with a different `key` setting before this record was reset.
+    /// If so, the next run does not count as the hook's first.
     #[serde(skip)]
     pub(crate) had_other_key: bool,
 }
@@ -138,28 +138,31 @@ impl RenderRecord {
     /// was saved. Also deletes rollback files that are no longer of use.
     pub(crate) fn adapt(&mut self, plan: &StatePlan) -> Result<(), StateError> {
         let had_good = plan.good_path().exists();
-        // A record without `format` means that the hook last ran without rollback, so any saved
-        // files could be stale.
+        // Delete the files saved for rollback if rollback is now off, or if the files could be
+        // stale. A record without `format` comes from a run without rollback, which did not update
+        // those files.
         if self.format.is_none() || !plan.rolls_back {
             atomic_file::remove_if_exists(&plan.good_path()).map_err(StateError::Write)?;
         }
 
-        // A record without `format` means that the hook last ran without `verify`. Store
-        // `NO_VERIFY`, so that a newly added `verify` is detected as an edit.
+        // Hooks with `verify` always set `format`, so a record without `format` comes from a run
+        // that had no `verify`. Store that fact, so that the hook notices if `verify` has since
+        // been added.
         if self.format.is_none() && plan.is_guarded() {
             self.verified = Some(NO_VERIFY.to_owned());
         }
         self.format = plan.is_guarded().then_some(FORMAT);
 
-        // Discard progress that does not fit the new settings, for example because rollback was
-        // turned off. A pending command still runs, because `is_command_pending` stays set.
+        // Discard the saved progress if rollback was turned off, or if the hook now has no
+        // `verify`, rollback or `rollout`. A pending command still runs, because
+        // `is_command_pending` stays set.
         if !plan.is_guarded() || had_good && !plan.rolls_back {
             self.progress = None;
         }
 
-        // Treat an interrupted change as finished if the hook's command is not pending. In that
-        // case, the change either touched no file or has already succeeded. Resuming it would be
-        // unsafe, because the host may have given up its turn.
+        // If an interrupted change has no pending command, it either touched no file or has already
+        // succeeded. Mark it as finished. Running it again would be unsafe, because the host might
+        // no longer hold its turn.
         if !self.is_command_pending && matches!(self.progress, Some(Progress::Changing(_))) {
             self.progress = Some(Progress::Settled);
         }
@@ -222,8 +225,8 @@ pub(crate) fn request_retry(directory: &Path, name: &str) -> Result<(), RetryErr
     if !record.has_rolled_back() {
         return Err(RetryError::NotRolledBack(name.to_owned()));
     }
-    // A nonempty `view.state` means that the hook uses `rollout`. Its failure has halted all hosts,
-    // so the retry must go through the cluster.
+    // Refuse a local retry if the hook uses `rollout`, which a nonempty `view.state` indicates. The
+    // failure has halted all hosts, so the operator must run `etcdctl rollout resume` instead.
     if matches!(&record.progress, Some(Progress::Undone { view, .. }) if !view.state.is_empty()) {
         return Err(RetryError::Halted(name.to_owned()));
     }
@@ -244,8 +247,11 @@ pub(crate) struct RecordFile {
 impl RecordFile {
     /// Locks and reads the hook's state file, which records what the hook last applied.
     ///
-    /// Starts a fresh record if the file is damaged, and normally also if the hook's `key` has
-    /// changed. The hook then detects changes by comparing its rendered files with those on disk.
+    /// Starts a fresh record if the file is damaged or the hook's `key` has changed. The hook then
+    /// detects changes by comparing its rendered files with those on disk.
+    ///
+    /// As an exception, a hook that is defined in the cluster keeps its record if the new `key` is
+    /// in the same keyspace.
     ///
     /// # Errors
     ///
@@ -260,13 +266,14 @@ impl RecordFile {
         }
         let mut record: RenderRecord = serde_json::from_value(json).unwrap_or_default();
 
-        // A hook that is defined in the cluster keeps its record when `key` changes within a
-        // keyspace. A rollback needs the previous definition, which is in `record.hook`.
+        // If the hook is defined in the cluster, keep its record even after an edit of its `key`
+        // setting, because a rollback needs the old definition in `record.hook`. A switch between
+        // v2 and v3 still resets the record.
         if record.hook.is_some() && record.key.starts_with("v3:") == key.starts_with("v3:") {
             record.key = key.to_owned();
         }
-        // After any other change of `key`, start afresh, but remember a command that has yet to
-        // run.
+        // Reset the record if it still belongs to a different key, but remember whether the hook's
+        // command has yet to run.
         if record.key != key {
             record = RenderRecord {
                 had_other_key: !record.has_never_passed(),

@@ -104,8 +104,9 @@ impl Note {
             return true;
         };
 
-        // Keep an edited state hook in its old rollout until the new definition has succeeded. The
-        // hosts still use the old rollout to take turns applying the edit.
+        // After an edit of a state hook, keep the old registration until the new definition has
+        // succeeded. The edit is applied through the old rollout, even if it removes `rollout` or
+        // changes the watched key.
         let passed = RenderRecord::peek(&state.join(format!("{name}.rendered"))).hook;
         let passed = passed.and_then(|source| source.parse().ok());
         let is_inherited =

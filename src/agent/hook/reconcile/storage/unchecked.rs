@@ -132,8 +132,8 @@ impl Journal {
     }
 }
 
-/// Returns whether the hook may have installed new files provisionally, in order to run its `check`
-/// command, and has yet to accept or revert them.
+/// Returns whether a provisional install of new files has begun, and has been neither committed nor
+/// reverted. The hook installs files provisionally to run its `check` command on them.
 pub(crate) fn has_unchecked_files(plan: &StatePlan) -> bool {
     to_journal_path(plan).exists()
 }

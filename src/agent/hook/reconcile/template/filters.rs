@@ -175,7 +175,7 @@ fn as_texts(state: &mut State, list: &Value) -> Result<Value, Error> {
     list.try_iter()?.map(|item| as_text(state, &item)).collect()
 }
 
-/// Calls one of Python's methods, such as `.split()`.
+/// Emulates a Python method that a Jinja template calls on a value, as in `name.split('.')`.
 fn call_method(
     state: &mut State,
     value: &Value,

@@ -14,8 +14,8 @@ use super::trace;
 use crate::agent::hook::reconcile::keys::pattern::Pattern;
 use crate::agent::hook::reconcile::keys::tree::{Tree, TreeNode};
 
-/// The number of scanned keys that count as one instruction against MiniJinja's instruction budget
-/// ("fuel").
+/// The number of keys that a template can scan for one unit of fuel. Fuel is MiniJinja's budget for
+/// the instructions that a template executes.
 const KEYS_PER_FUEL: u64 = 4;
 
 /// Registers the template functions that read keys from `tree`, such as `get`.

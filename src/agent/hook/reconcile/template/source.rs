@@ -144,7 +144,7 @@ impl Blocks {
                         ["if ", BROKE, "(loop.first) %}{% endif %}{% "].map(|text| (at, text)),
                     );
                 }
-                // Skip the `else` body if that flag is set.
+                // Skip the `else` body if that flag is set, because the loop was not empty.
                 insertions.extend(
                     [" %}{% if not ", BROKE, "(false)"].map(|text| (at + keyword.len(), text)),
                 );
@@ -232,8 +232,8 @@ fn instrument_tag(text: &str, mut at: usize, insertions: &mut Insertions) -> Opt
     let mut outer = Vec::<Level>::new();
     let mut before = "";
     let mut follows_operand = false;
-    // Count the tokens at the enclosing bracket levels (`outer`), because they too count towards
-    // `CHAIN_MAX`, the limit on tokens per expression.
+    // The number of the expression's tokens that precede the innermost open bracket. They count
+    // towards `CHAIN_MAX` together with the tokens inside that bracket.
     let mut enclosing = 0;
 
     loop {
@@ -278,7 +278,8 @@ fn instrument_tag(text: &str, mut at: usize, insertions: &mut Insertions) -> Opt
                 }
             }
             _ if before == "|" && is_checked(token) => insertions.push((start, CHECKED)),
-            // Start a new operand, unless this token is an attribute or continues a string literal.
+            // Record the start of a new operand. The `b` in `a.b` or in `"a" "b"` is excluded,
+            // because it is part of the current operand.
             _ if is_atom && before != "." && !before.ends_with(['"', '\'']) => {
                 level.operand = start
             }

@@ -73,7 +73,10 @@ pub(crate) fn is_printable(value: &Value) -> bool {
     value.is_safe() || value.as_str().and_then(find_control).is_none()
 }
 
-/// Fails if a value is undefined. Accepts the result of `x if false`, which counts as an empty string.
+/// Fails if a value is undefined.
+///
+/// The exception is a Jinja conditional without `else`, such as `x if false`. Its undefined result
+/// counts as an empty string.
 pub(crate) fn check_defined(state: &mut State, value: &Value) -> Result<(), Error> {
     if value.is_undefined() {
         state.format(value.clone())?;

@@ -29,7 +29,8 @@ const KEYS_MAX: usize = 3;
 /// strings that the template no longer references.
 const SWEEP_BYTES_MIN: usize = 64 << 10;
 
-/// The estimated memory overhead of one entry in `Trace::derived`.
+/// The estimated memory overhead of one entry in `Trace::derived`, in bytes. Excludes the string's
+/// contents.
 const RECORD_BYTES: usize = 64;
 
 thread_local! {
@@ -155,7 +156,7 @@ pub(crate) fn read(node: &TreeNode) -> Option<Arc<str>> {
     Some(Arc::clone(value))
 }
 
-/// Returns a node's key, shortened for error messages. A short absolute key is returned without allocating.
+/// Returns a node's key, shortened for error messages.
 fn shorten_key(node: &TreeNode) -> Arc<str> {
     const SHORT_BYTES_MAX: usize = 80;
 
@@ -166,8 +167,10 @@ fn shorten_key(node: &TreeNode) -> Arc<str> {
     excerpt(key).into()
 }
 
-/// Marks `value`, which [`read`] returned earlier, as the most recently read value, and returns it.
-/// An error with no known cause lists the most recently read keys.
+/// Marks `value` as the most recently read value, and returns it. `value` must come from `read`.
+///
+/// The order of reads matters for error messages: if a template error cannot be traced to one key,
+/// the message lists the most recently read keys.
 pub(crate) fn read_again(value: &Arc<str>) -> Arc<str> {
     TRACE.with_borrow_mut(|trace| {
         trace.clock += 1;
@@ -201,9 +204,9 @@ pub(crate) fn find_origin(value: &Value) -> Origin {
             return origin.clone();
         }
 
-        // A macro or a `set` block returns a copy of the string, with a new address and Jinja's
-        // `safe` flag. Recognize such a copy by comparing its text with the most recently read
-        // value.
+        // The lookups by pointer miss a string that a macro or a `set` block has copied. Assume
+        // that `value` is such a copy if it has Jinja's `safe` flag and the same text as the last
+        // value read.
         match trace.reads.get(&trace.latest) {
             Some(read) if value.is_safe() && read.value.trim() == text.trim() => {
                 Origin::from_key(&read.key)
@@ -225,7 +228,8 @@ pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     TRACE.with_borrow_mut(|trace| trace.add_derived(Arc::clone(&text), origin.clone()));
 
     if value.is_safe() {
-        // Keep the `safe` flag. A safe string always has the same address as `text`.
+        // Return `value` itself to keep MiniJinja's `safe` flag. Looking up the origin by address
+        // still works, because a safe string shares its allocation with `text`.
         value
     } else {
         // Use `text`, whose address was just recorded. `value` may have another address, because
@@ -234,8 +238,8 @@ pub(crate) fn with_origin(value: Value, origin: &Origin) -> Value {
     }
 }
 
-/// Marks a copy of `text` as an intentional string, for the `string` filter. For example, type
-/// checks do not treat `"10" | string` as a mistyped number.
+/// Returns a copy of `text` that is marked as explicitly converted by the `string` filter. The mark
+/// tells type checks that a value such as `"10" | string` was not meant to be a number.
 pub(crate) fn declare_text(text: &Value, mut origin: Origin) -> Value {
     // Copy the string, so that other uses of the original are still checked.
     let copy = match text.as_str() {
@@ -300,12 +304,13 @@ fn find_source<'r>(text: &str, reads: &[&'r Read]) -> Option<&'r Read> {
         return None;
     }
 
-    // Prefer a value that contains `text`, literally or JSON-encoded.
+    // The likeliest source is a key whose value contains `text`, literally or JSON-encoded.
     let json = serde_json::to_string(text).ok()?;
     let whole = reads
         .iter()
         .find(|read| read.value.contains(text) || read.value.contains(&json));
-    // Otherwise, look for a value that brought a control character into `text`.
+    // Otherwise, look for a value that is a substring of `text` and contains a control character,
+    // since that character could have caused the error.
     let parts = reads
         .iter()
         .filter(|read| find_control(&read.value).is_some());
@@ -328,7 +333,7 @@ pub(crate) fn show_key(tree: &Tree, key: &str) -> String {
             end += name.len() + 1;
             // A name is not secret if it appears in the template's source or in an existing key.
             let is_known = trace.template.contains(name) || tree.find(&key[..end - 1]).is_some();
-            // If no value has been read yet, the name cannot have come from one.
+            // If the template has not read any values yet, the name cannot reveal a key's value.
             if is_known || trace.reads.is_empty() {
                 name
             } else {

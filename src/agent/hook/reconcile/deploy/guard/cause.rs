@@ -23,7 +23,6 @@ const STEPS_WITH_JOURNAL: [&str; 5] = [
     ListedHalt::OBSERVATION,
 ];
 
-/// The context that is needed to report why a hook failed.
 pub(super) struct CauseContext {
     /// The Unix time, in seconds, from which a failure report quotes the systemd journal. It is set
     /// when the hook starts, and again when a change begins.

@@ -30,15 +30,15 @@ impl EditedVerify {
     /// Detects at startup whether the `verify` command was edited since it last passed, and so
     /// needs a test run. Returns `None` if no test run is needed.
     pub(super) fn detect(plan: &StatePlan, record: &mut RenderRecord) -> Option<Self> {
-        // A hook that is not guarded has no `verify`. A hook that is defined in a key (`source`)
-        // tests an edited `verify` during its turn instead.
+        // Two kinds of hook need no test run. A hook that is not guarded has no `verify`. A hook
+        // that is defined in a key tests an edited `verify` during its turn instead.
         if !plan.is_guarded() || plan.hook.source.is_some() {
             record.verified = None;
             return None;
         }
 
-        // Releases older than 0.4.0 recorded no digest. Treat a missing digest as unchanged, so
-        // that an upgrade alone does not run `verify`.
+        // Releases older than 0.4.0 did not record a digest of the `verify` command. Without a
+        // digest, assume that the command is unchanged, so that an upgrade alone does not run it.
         let present = digest_verify(plan);
         let is_edited = record
             .verified
@@ -95,9 +95,8 @@ impl Guard {
         self.machine.repeat(Instant::now());
     }
 
-    /// Tests an edited `verify` command against the last good files, before a change replaces them.
-    /// If the test fails, a later rollback to those files skips `verify`, because it would fail
-    /// again.
+    /// Tests an edited `verify` command before a change, while the last good files are still in
+    /// place. If the command fails even with those files, a later rollback skips `verify`.
     pub(super) async fn probe_edited_verify(&mut self) {
         let is_untried = self.edited_verify.is_some() && self.find_verify_failure().is_none();
         if !is_untried || !self.attempt.plan.rolls_back || self.attempt.record.is_command_pending {

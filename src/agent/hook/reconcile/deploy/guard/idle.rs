@@ -56,12 +56,14 @@ impl Guard {
     }
 
     fn is_idle_until(&self, until: Option<Instant>) -> bool {
-        // Replace the periodic reports with a long poll only if the hook uses the local daemon,
-        // which ends the poll if the polled member fails. A direct poll could hang.
+        // An idle hook relies on a long poll, which could hang if the member that serves it fails.
+        // Require a connection through the local daemon, because the daemon ends the poll in that
+        // case.
         let has_daemon = !self.attempt.client.local_daemon().endpoints().is_empty();
 
-        // Keep the periodic reports if missing permissions could hide key changes from the hook.
-        // Each report makes a member check the hook's copy of the keys.
+        // Do not go idle if the hook could miss key changes for lack of read permission. Such a
+        // hook must keep reporting its state periodically, because each report makes the member
+        // check for keys that the hook cannot see.
         let gap = self.prepared.as_ref().and_then(|prepared| prepared.gap);
         let reads_all = matches!(gap, None | Some(Gap::Key));
 

@@ -36,15 +36,16 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::rollout::{Action, Machine, Outcome, Progress, Status, Target};
 use crate::fleet::rollout::{RolloutStep, View};
 
-/// How often a hook checks whether it can ask for a turn again after a cluster outage. It must
-/// first render its files anew, because a restore from backup may have changed the keys.
+/// The polling interval while a hook waits for its files to be rendered again after a cluster
+/// outage. The hook asks for no turn until then, because a restore from backup could have changed
+/// the keys.
 const STALE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The pause between two attempts to save the last good files.
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
 
-/// How often a restarted hook checks whether it must abandon its interrupted change. It must if its
-/// definition in the cluster has become unusable.
+/// How often a hook checks whether to abandon a change that a restart interrupted. The change is
+/// abandoned if the hook's definition in the cluster has become unusable.
 const STRANDED_PAUSE: Duration = Duration::from_secs(1);
 
 /// The task that installs a hook's rendered files, runs its commands, and rolls back after a failure.
@@ -70,12 +71,15 @@ pub(crate) struct Guard {
     began_without_files: bool,
     /// Whether missing files were restored, and the hook's command has yet to run for them.
     owes_command: bool,
-    /// The most recently rendered files. `None` before the first rendering, and while the hook is
-    /// paused because the cluster was replaced by one that lacks the hook's keys.
+    /// The most recently rendered files, or `None` before the first rendering.
+    ///
+    /// Also `None` while `is_held` is set. In that case the cluster has been replaced, and the hook
+    /// is paused because the new cluster lacks the hook's keys.
     prepared: Option<Prepared>,
     is_held: bool,
-    /// The metadata of the output files after the hook's command last succeeded. Files that still
-    /// match it count as unedited, so the hook does not revert edits that its own command made.
+    /// The metadata of the output files, used as the baseline for detecting edits by other
+    /// programs. It is recorded after the hook's command succeeds, so that the command's own edits
+    /// are not reverted.
     passed: Option<Passed>,
     /// Whether the files on disk may have changed since they were last compared with the files kept
     /// for a rollback.
@@ -83,8 +87,8 @@ pub(crate) struct Guard {
     drift: DriftDetector,
     /// The status that was last reported.
     shown: Option<Status>,
-    /// The code with which the hook must exit. Set when a failure stops the hook, or to 0 when a
-    /// change is interrupted.
+    /// The exit code, once the hook has to exit. It is the error's code after a failure with
+    /// `on-failure: stop`. It is 0 if a shutdown has interrupted a change or rollback.
     code: Option<u8>,
 }
 
@@ -238,8 +242,8 @@ impl Guard {
         }
     }
 
-    /// Returns whether a restart has interrupted a change, and the hook has not rendered its files
-    /// since. Applies only to hooks that are defined in a key.
+    /// Returns whether the hook was restarted in the middle of a change, and has not rendered its
+    /// files since. Always returns false for a hook that is defined in a local file.
     fn has_interrupted_version(&self) -> bool {
         self.attempt.plan.hook.source.is_some()
             && self.prepared.is_none()
@@ -247,9 +251,9 @@ impl Guard {
             && self.machine.owes_rollback()
     }
 
-    /// Returns whether a change that was interrupted by a restart can no longer be finished. That
-    /// happens if the key that defines the hook has changed, and this host cannot load a usable
-    /// definition from it.
+    /// Returns whether the hook was restarted in the middle of a change, and cannot resume that
+    /// change. This happens if the hook's definition in the cluster has changed, and this host
+    /// cannot load or use the new definition.
     fn is_stranded(&self) -> bool {
         let name = &self.attempt.plan.name;
         self.has_interrupted_version() && self.notify.update(name, |status| status.is_suspended())
@@ -277,7 +281,11 @@ impl Guard {
             && is_saved()
     }
 
-    /// Takes the newly rendered files `latest`, which normally become the next files to apply.
+    /// Stores the newly rendered files `latest` as the next files to apply, with two exceptions:
+    ///
+    /// - If identical files were deferred because the rollout is halted, `latest` is deferred too.
+    /// - Otherwise, if the cluster was replaced by one that lacks the hook's keys, `latest` is
+    ///   discarded.
     fn accept(&mut self, latest: Prepared) {
         if self.turn.sources.is_outdated != latest.sources.is_outdated {
             self.machine.repeat(Instant::now());
@@ -287,7 +295,6 @@ impl Guard {
 
         let deferred = self.turn.deferred.take();
         if deferred.is_some_and(|old| old.state == latest.state && old.digest == latest.digest) {
-            // A halted rollout has already postponed identical files, so postpone these too.
             self.turn.deferred = Some(latest);
         } else {
             // Apply nothing while `is_held`: the cluster was replaced by one that lacks the hook's
@@ -299,15 +306,15 @@ impl Guard {
     /// Returns whether the latest files were rendered before a cluster outage, and so must not be
     /// applied.
     ///
-    /// The cluster could have been restored from a backup meanwhile. If the files have bad values,
-    /// the halt that was blocking them could then be gone.
+    /// The cluster might have been restored from a backup during the outage. A restore can erase
+    /// the halt that was keeping bad files from being applied.
     fn is_stale(&self, feed: &FeedState) -> bool {
         let latest = self.turn.deferred.as_ref().or(self.prepared.as_ref());
         feed.outage.is_some() || latest.is_some_and(|prepared| prepared.index < feed.start)
     }
 
-    /// Compares the most recently rendered files with the files on disk, and passes the result to
-    /// the rollout state machine.
+    /// Passes the latest rendering to the rollout state machine, and tells the machine whether
+    /// those files are already applied.
     async fn observe(&mut self) {
         self.is_unchecked = true;
         if self.is_held {
@@ -371,9 +378,9 @@ impl Guard {
 
     async fn save(&mut self, progress: Progress) {
         if !self.attempt.plan.is_guarded() {
-            // Report success without saving `progress` if the hook has no `verify`, rollback or
-            // `rollout`. After a crash, such a hook only needs to know whether its command must
-            // still run, and that flag (`is_command_pending`) is saved separately.
+            // A hook without `verify`, rollback or `rollout` does not need `progress` after a
+            // crash, so skip the write and report success. Such a hook needs only
+            // `is_command_pending`, which is saved separately.
             return self.machine.saved(Ok::<_, String>(()), Instant::now());
         }
 
@@ -389,9 +396,9 @@ impl Guard {
         let digest = prepared.digest.clone();
         let index = prepared.index;
 
-        // A failure report quotes the systemd journal from `since` on. Keep the first attempt's
-        // time on a retry, because the retry's lines may only say that systemd refused another
-        // start.
+        // Record the start time, so that a failure report can quote the systemd journal from that
+        // point. Do not reset the time on a retry, because a retry might log only that systemd
+        // refused another start.
         if !self.attempt.record.is_command_pending {
             self.cause.since = status::now();
         }

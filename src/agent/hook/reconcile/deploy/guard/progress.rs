@@ -7,8 +7,8 @@ use crate::agent::rollout::{Outcome, Status};
 use crate::fleet::rollout::progress::{HookFailure, HookProgress};
 
 impl Guard {
-    /// Publishes the hook's progress in applying its keys, including any failure. Called between
-    /// two actions of the rollout state machine.
+    /// Publishes the hook's progress in applying its keys, including any failure. Call this only
+    /// between attempts to apply them, because it reports that no attempt is running.
     pub(super) fn show_progress(&self) {
         let record = &self.attempt.record;
         let present = &self.turn.sources.digest;
@@ -17,8 +17,9 @@ impl Guard {
             None => record.has_never_passed(),
         };
 
-        // Report the hook as edited until its new commands have succeeded. They first run at the
-        // next key change, so a failure of that change could be the edit's fault.
+        // Report the hook as edited until its new commands have succeeded once. They first run at
+        // the next key change. If they fail then, the coordinator must suspect the edit as well as
+        // the key change.
         let has_untried_commands = record
             .commands
             .as_ref()

@@ -7,8 +7,8 @@ use crate::agent::rollout::Status;
 use crate::fleet::rollout::Obstacle;
 
 impl Guard {
-    /// Restores missing or externally edited output files while the hook is blocked from applying
-    /// its current keys.
+    /// Restores missing or externally edited output files while the hook is not allowed to apply
+    /// changes, for example because its rollout is halted.
     pub(super) async fn repair(&mut self) {
         if self.is_held {
             return self.replace_lost_files().await;
@@ -91,8 +91,8 @@ impl Guard {
             return;
         }
 
-        // A hook in a rollout only rewrites the files (`restore`). Running its command too would
-        // need a turn, and a halted rollout grants none.
+        // If the hook uses `rollout`, restore the files without running its command. The command
+        // would need a turn, and a halted rollout grants none.
         if self.registration.is_none() {
             self.machine.repair_rollback();
         } else if let Err(error) = self.attempt.restore().await {
@@ -100,11 +100,11 @@ impl Guard {
         }
     }
 
-    /// Restores missing output files by rolling back to the last good files, without waiting for a
-    /// rollout turn. For example, files in `/run` are missing after a reboot.
+    /// Recreates missing output files, such as those in `/run` after a reboot. To do so, runs a
+    /// rollback to the last good files, without waiting for a rollout turn.
     ///
-    /// Used only while the hook cannot apply the current keys, because its cluster was replaced by
-    /// one that lacks the hook's keys.
+    /// Called only when the files cannot be rendered again, because the cluster was replaced by one
+    /// that lacks the hook's keys.
     async fn replace_lost_files(&mut self) {
         if !std::mem::take(&mut self.is_unchecked)
             || !self.attempt.plan.rolls_back

@@ -7,9 +7,9 @@ use crate::fleet::rollout::advice::format_resume;
 use crate::fleet::rollout::{ListedBlocker, Obstacle};
 
 impl Guard {
-    /// Publishes the hook's status, and logs it if it has changed.
+    /// Publishes the hook's status, and logs the status if it has changed.
     ///
-    /// `is_asking` means that the hook is about to send a request or to wait. A pending change in a
+    /// Set `is_asking` if the hook is about to send a request or to wait. A pending change in a
     /// rollout is then shown as "asking the cluster".
     pub(super) fn show(&mut self, is_asking: bool) {
         let now = match (self.machine.status(), self.find_verify_failure()) {

@@ -1,5 +1,5 @@
-//! Connects a hook to its rollout: reports the hook's steps to the cluster, watches for its turn,
-//! and probes its service before a change.
+//! Connects a hook to its rollout: asks for a turn, waits for the turn, and reports progress to the
+//! cluster. Also checks whether the hook's service is running before a change.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -51,8 +51,8 @@ pub(super) enum ServiceLiveness {
     /// The service may be running, so the hook must wait for a rollout turn before it applies a
     /// change.
     Unknown,
-    /// The service was already running, so it works without the files that the hook has yet to
-    /// create. The hook's first run can therefore be rolled back by deleting those files.
+    /// The service was running before the hook's first run, so it works without the files that the
+    /// hook creates. That run can therefore be rolled back by deleting those files.
     Live,
 }
 
@@ -73,19 +73,22 @@ pub(super) struct TurnContext {
     /// `None` if unknown. The hook runs `verify` before a change only if one of the host's services
     /// is down.
     was_failing: Option<bool>,
-    /// The files rendered from the latest keys, put aside because their rollout is halted. Set only
-    /// while a new host falls back to the last good keys.
+    /// The files rendered from the latest keys, saved for later because their rollout is halted.
+    ///
+    /// A new host that joins a halted rollout first applies the last values that rolled out
+    /// successfully. This field is set only during that fallback.
     pub(super) deferred: Option<Prepared>,
-    /// Whether this host joined a halted rollout, and could not fall back to the last good keys.
-    /// Those keys were unreadable, or define this hook differently.
+    /// Whether this host joined a halted rollout, and could not fall back to the last good key
+    /// values. This happens if those values cannot be read, or if they include a different
+    /// definition of this hook.
     pub(super) lacks_last_good: bool,
 }
 
 impl TurnContext {
     /// Creates the context for a hook that is starting.
     ///
-    /// If the hook has `rollout`, hashes its settings and templates at once. A failure report needs
-    /// that digest, even before the first rendering.
+    /// If the hook uses rollouts, this also computes the digest of its settings and templates.
+    /// Failure reports need that digest, and the hook can fail before its first rendering.
     pub(super) fn new(plan: &StatePlan) -> Self {
         Self {
             sources: plan
@@ -120,8 +123,9 @@ impl Guard {
         }
     }
 
-    /// Returns the parameters for a rollback, which skips the `healthy-for` period. `open_trial`
-    /// adapts these parameters for applying a change.
+    /// Returns the parameters for a rollback. A rollback skips the `healthy-for` period.
+    ///
+    /// To get the parameters for applying a change, call `open_trial` instead.
     pub(super) fn to_terms(&self) -> TrialTerms {
         let has_shared_queue = self.machine.queue_status().is_some();
         let present = if has_shared_queue || self.registration.is_none() {
@@ -150,8 +154,8 @@ impl Guard {
         }
     }
 
-    /// Prepares to apply a change, and returns the parameters for the attempt, such as how long
-    /// `verify` must keep passing. Also records which services must be announced again afterwards.
+    /// Returns the parameters for applying a change, such as how long `verify` must keep passing.
+    /// Also records which services must be announced again after the change.
     pub(super) async fn open_trial(&mut self) -> Result<TrialTerms, ApplyError> {
         self.probe_edited_verify().await;
         let terms = self.to_terms();
@@ -173,8 +177,8 @@ impl Guard {
             }
         }
 
-        // On a retry, keep the earlier `was_failing`, because the first attempt may have broken the
-        // service.
+        // Set `was_failing` only on the first attempt. By the time of a retry, the change itself
+        // might have broken the service.
         if !self.attempt.record.is_command_pending {
             // If the host is already degraded, test this hook's service before the change. The
             // leader can then avoid blaming the change for an existing fault.
@@ -225,9 +229,9 @@ impl Guard {
             self.print(&format!("warning: {warning}"));
         }
 
-        // Also put the warnings in the hook's status, so that `etcdctl doctor` shows them. An
-        // unknown name in `services` may be a typo. A rollout would then neither withdraw the real
-        // service nor wait for its return.
+        // Also put the warnings in the hook's status, so that `etcdctl doctor` shows them. They
+        // matter because a rollout neither withdraws nor waits for a service whose name is
+        // misspelled in `services`.
         if !announcers.is_empty() {
             self.update(|status| status.unknown_services = warnings);
         }
@@ -253,8 +257,10 @@ impl Guard {
             .any(|service| service.is_affected(names, &report.items.services))
     }
 
-    /// Returns whether it is time to check if the service is already running. This matters only for
-    /// a hook that has never succeeded: its first run needs a turn if it could disrupt the service.
+    /// Returns whether a check of the service with `probe_liveness` is due.
+    ///
+    /// A hook that has never succeeded can normally run without a turn if its service is down. The
+    /// check is repeated while the service counts as down, in case it has started since.
     pub(super) fn needs_liveness_probe(&self) -> bool {
         self.attempt.record.has_never_passed()
             && !self.attempt.record.is_command_pending
@@ -292,8 +298,8 @@ impl Guard {
     /// Waits until this host's status in the rollout queue changes, and returns the new status.
     /// Returns `None` if the watch fails.
     ///
-    /// Never returns if no status is known yet, as is always the case below cluster version 5. The
-    /// caller therefore needs its own timer.
+    /// The caller needs its own timeout, because this waits forever if the hook has not received a
+    /// status yet. Below cluster version 5, hooks never receive one.
     pub(super) async fn watch_turn(&self) -> Option<QueueStatus> {
         let Some((registration, known)) =
             self.registration.as_ref().zip(self.machine.queue_status())
@@ -432,8 +438,8 @@ impl Guard {
     async fn fall_back(&mut self) {
         self.turn.lacks_last_good = false;
         if let Some(present) = self.turn.deferred.take() {
-            // The hook has already fallen back, but the halt blocks the last good values too.
-            // Return to the current values.
+            // An earlier call switched to the last good values, but the halt blocks those too.
+            // Switch back to the current values.
             self.prepared = Some(present);
             // Pause, so that the hook does not switch between the two versions in a busy loop.
             tokio::time::sleep(WATCH_PAUSE).await;

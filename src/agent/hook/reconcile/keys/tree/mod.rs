@@ -73,8 +73,8 @@ pub(crate) struct TreeNode {
     /// The raw value of a v3 key. Set only if the value is not valid UTF-8.
     pub(crate) binary: Option<Bytes>,
     pub(crate) is_dir: bool,
-    /// Whether the node could expire, because it has a TTL or a lease. Also true if this is
-    /// unknown, because the hook has lost permission to read the key.
+    /// Whether the node has a TTL or a lease, and so can expire. Assumed to be true for a key that
+    /// the hook no longer has permission to read.
     is_transient: bool,
     is_relative: bool,
     /// The Base64 encoding of the value, cached when a template first needs it.
@@ -368,8 +368,8 @@ impl Tree {
             warnings.add(node.describe_binary());
         }
 
-        // Store or remove the node, and then walk up through its ancestors. Each of them is a
-        // directory only while it has children.
+        // Store or remove the node, and then update its ancestors. v3 has no real directories, so
+        // an ancestor counts as a directory only while it has children.
         loop {
             let key = Arc::clone(&node.key);
             let exists = node.has_value() || node.is_dir;
@@ -475,7 +475,8 @@ impl Tree {
         self.digest.get_or_init(|| self.digest_nodes(|_| true))
     }
 
-    /// Returns the digest by which a rollout identifies these keys and values.
+    /// Returns the string that identifies this version of the keys in a rollout. It joins two
+    /// digests: one that ignores directories, and one that includes them.
     pub(crate) fn to_state(&self) -> String {
         View::to_state(&self.digest_nodes(TreeNode::has_value), self.digest())
     }

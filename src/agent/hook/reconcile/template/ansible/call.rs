@@ -111,11 +111,11 @@ impl<'a> Call<'a, '_, '_> {
     }
 }
 
-/// Returns whether MiniJinja's "safe" flag on a string means "is HTML markup", as usual in Jinja.
-/// That is so only in Ansible templates that read no keys or environment variables.
+/// Returns whether a string marked `safe` counts as HTML markup, as in standard Jinja. This is true
+/// only in Ansible templates that read no keys or environment variables.
 ///
-/// All other templates reuse the flag to mean "is allowed to contain line breaks", so that a key's
-/// value cannot inject lines into a file.
+/// Other templates refuse to print a string with line breaks, so that a key's value cannot inject
+/// lines into a file. In those templates, `safe` only exempts a string from that check.
 pub(super) fn is_markup_mode(state: &State) -> bool {
     *state.auto_escape() == AutoEscape::None
 }

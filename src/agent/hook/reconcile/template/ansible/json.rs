@@ -48,7 +48,7 @@ struct Writer {
     is_sorted: bool,
 }
 
-/// Implements `to_json` and `to_nice_json` for the default template syntax.
+/// Implements the `to_json` and `to_nice_json` filters for templates without `syntax: ansible`.
 pub(super) fn write_native(
     input: &Value,
     arguments: &[Value],

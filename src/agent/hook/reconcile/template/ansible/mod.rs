@@ -124,8 +124,8 @@ fn add_tests(engine: &mut Environment<'static>, prefix: &str, table: Table) {
         let test = move |state: &mut State, operands: Rest<ValueOrKwargs>| {
             let operands = operands.into_values();
 
-            // `(x if false) is string` must be false, because its operand is undefined. Check now,
-            // before `invoke` replaces that operand with an empty string.
+            // `(x if false) is string` must be false, because `x if false` is undefined. Check now,
+            // before `invoke` replaces that value with an empty string.
             let is_absent = name == "string" && operands.iter().any(Value::is_undefined);
             let result = invoke(state, name, function, operands)?;
             python::require_defined(result).map(|result| result.is_true() && !is_absent)

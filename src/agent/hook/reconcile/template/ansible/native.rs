@@ -65,8 +65,8 @@ fn to_bool(value: &Value) -> Result<bool, Error> {
 fn quote(state: &mut State, value: &Value) -> Result<Value, Error> {
     let text = as_text(state, value)?.to_string();
     let quoted = quote_for_shell(&text);
-    // A key's value with a line break still needs `| safe` to be printed. In a crontab or a systemd
-    // unit, a line break starts a new line even inside quotes.
+    // Mark the result as `safe` only if the input was `safe` and needed quotes. A `safe` value can
+    // print line breaks, which are dangerous in a crontab or a systemd unit even inside quotes.
     let is_safe = value.is_safe() && quoted != text;
     Ok(if is_safe {
         Value::from_safe_string(quoted)

@@ -28,7 +28,7 @@ const MAPPING_METHODS: [&str; 9] = [
     "values",
 ];
 
-/// The Python string methods that are an error to name without calling them.
+/// The Python string methods for which `value.method` without a call raises an error.
 ///
 /// Ansible templates detect a string with tests such as `value.split is defined`. Without the
 /// error, that test would silently be false in MiniJinja.
@@ -43,13 +43,16 @@ const TEXT_METHODS: [&str; 9] = [
     "title",
     "upper",
 ];
-/// Like `TEXT_METHODS`, but for lists.
+/// The Python list methods that cause an error if a template accesses them as fields, such as
+/// `hosts.sort` without parentheses.
 const LIST_METHODS: [&str; 5] = ["append", "count", "extend", "index", "sort"];
 
 /// Registers the internal filters that [`translate`] inserts into templates.
 pub(super) fn add(engine: &mut Environment<'static>) {
-    // Make `OPERAND` a no-op, and let `__text` convert the operands of `~` to strings instead.
-    // `OPERAND` runs too early: in `a * b ~ c`, it would convert a boolean `b` before the `*`.
+    // Disable the `OPERAND` filter, because it converts the operands of `~` to strings too early.
+    // In `a * b ~ c`, it would convert a boolean `b` before the multiplication.
+    //
+    // Ansible templates use `__text` instead, which runs just before the concatenation.
     engine.add_filter(OPERAND, |value: Value| value);
     engine.add_filter("__text", to_operand);
     engine.add_filter("__received", receive_argument);
@@ -93,8 +96,8 @@ pub(crate) fn translate(instruction: Instruction<'_>) -> Vec<Instruction<'_>> {
         }
         I::PushLoop(_) => vec![step("__iterable", 1), instruction],
 
-        // `__summands` rejects operands that Ansible and MiniJinja would add differently. It
-        // returns both operands as one value, and `UnpackList` puts them back on the stack.
+        // `__summands` rejects operands that Ansible and MiniJinja would add differently. Otherwise
+        // it returns the operands as a tuple, which `UnpackList` unpacks for the addition.
         I::Add => vec![
             step("__summands", 2),
             I::UnpackList(2),
@@ -149,8 +152,10 @@ struct UndefinedArgument(Value);
 
 impl Object for UndefinedArgument {}
 
-/// Prepares a call's arguments as Ansible does. `operands` holds the arguments, followed by the
-/// callee.
+/// Prepares a call's arguments to match Ansible: list and mapping literals are copied, and a
+/// macro's undefined arguments stay undefined.
+///
+/// `operands` holds the arguments, followed by the callee.
 fn pass_arguments(operands: Rest<ValueOrKwargs>) -> Result<Value, Error> {
     let mut arguments = operands.into_values();
     let is_macro = arguments
@@ -158,10 +163,12 @@ fn pass_arguments(operands: Rest<ValueOrKwargs>) -> Result<Value, Error> {
         .is_some_and(|callee| output::is_macro(&callee));
     let pass = |argument: Value| {
         if is_macro && argument.is_undefined() {
-            // Wrap the value, so that MiniJinja does not substitute the parameter's default.
+            // Wrap the argument so that it stays undefined, as in Ansible. MiniJinja would
+            // otherwise substitute the parameter's default.
             return Value::from_object(UndefinedArgument(argument));
         }
-        // Pass list and mapping literals as copies.
+        // Pass lists and mappings by reference, so that the callee can modify them. Literals are
+        // the exception: as in Ansible, the callee gets a copy.
         to_mutable(&argument)
     };
 
@@ -232,7 +239,8 @@ fn prepare_summands(state: &State, left: Value, right: Value) -> Result<Value, E
         }
         _ => python::require_defined(summand),
     };
-    // Reverse the operands, because the following `UnpackList` instruction reverses them again.
+    // Return the operands in reverse order. MiniJinja's `UnpackList` instruction reverses them
+    // again when it pushes them onto the stack for the addition.
     Ok(to_tuple([prepare(right)?, prepare(left)?]))
 }
 
@@ -258,8 +266,8 @@ fn remainder(left: &Value, right: Value) -> Result<Value, Error> {
 fn prepare_comparison(left: Value, right: Value) -> Result<Value, Error> {
     // Compare by Python's rules, because MiniJinja orders booleans differently.
     let order = python::compare(&left, &right)?;
-    // Replace the operands, so that `left < right` runs as `order < 0`, where `order` is -1, 0 or
-    // 1. They are listed backwards, because the following `UnpackList` instruction reverses them.
+    // Turn `left < right` into `order < 0`, and likewise for the other comparisons. Return the new
+    // operands in reverse, because the following `UnpackList` instruction reverses them again.
     Ok(to_tuple([Value::from(0), Value::from(order as i8)]))
 }
 

@@ -50,7 +50,7 @@ enum Piece {
     Group(usize),
 }
 
-/// Implements the `regex_replace` filter for both template syntaxes.
+/// Implements the `regex_replace` filter, for templates with or without `syntax: ansible`.
 pub(super) fn replace(
     state: &mut State,
     input: &Value,
@@ -294,7 +294,8 @@ fn escape(call: &mut Call) -> Result<Value, Error> {
     Ok(out.into())
 }
 
-/// Converts a regex pattern or replacement to a string.
+/// Converts a regex pattern or replacement to a string. Rejects the control characters `\x01` to
+/// `\x08`.
 fn to_argument(state: &mut State, value: &Value) -> Result<String, Error> {
     let text = as_text(state, value)?.to_string();
     // These control characters indicate a missing backslash. For example, `'\1'` is a group

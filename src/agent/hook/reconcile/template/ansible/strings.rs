@@ -108,8 +108,9 @@ fn comment(call: &mut Call) -> Result<Value, Error> {
         .iter()
         .filter_map(|argument| argument.optional())
         .chain([call.input]);
-    // Let the template print this multi-line comment, unless an operand has an untrusted line
-    // break. Such a break could end the comment early and inject a line into the file.
+    // Allow line breaks in the result only if the input and all arguments are safe to print.
+    // Otherwise, a line break in a key's value could end the generated comment and inject a line
+    // into the file.
     Ok(if operands.all(is_printable) {
         call.allow_line_breaks(text)
     } else {

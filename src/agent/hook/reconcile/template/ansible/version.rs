@@ -88,7 +88,8 @@ fn parse_semantic(text: &str) -> Option<Value> {
         return None;
     }
 
-    // The boolean sorts a pre-release before its release: `1.0.0-rc` < `1.0.0`.
+    // Include `pre_release.is_empty()`, so that a pre-release sorts before its release: `1.0.0-rc`
+    // < `1.0.0`.
     let mut parts = vec![parse_release(release)?, pre_release.is_empty().into()];
     for part in pre_release.split_terminator('.').map(to_part) {
         // The boolean sorts numbers before words: `1.0.0-9` < `1.0.0-rc`.

@@ -1,5 +1,6 @@
-//! The `to_yaml` filter for templates without `syntax: ansible`. It follows PyYAML's layout, but
-//! never folds a string across lines.
+//! Implements the `to_yaml` filter for the default template syntax. It follows PyYAML's layout, but
+//! never folds a string across lines. Templates with `syntax: ansible` use the `libyaml` module
+//! instead.
 //!
 //! `serde_yaml` is not used, because it has no options for flow style or indentation, and writes
 //! only YAML 1.2.

@@ -144,8 +144,9 @@ impl<'c, 's> Code<'c, 's> {
         }
     }
 
-    /// Matches the pattern `x and x`, and returns the bytecode position just after it. `pc` is the
-    /// last instruction of the first `x`.
+    /// Matches an expression that is repeated after `and`, such as `x` in `x and x | bool`. Returns
+    /// the bytecode position just after the second `x`. `pc` is the position of the last
+    /// instruction of the first `x`.
     fn skip_repetition(self, pc: u32) -> Option<u32> {
         let Instruction::JumpIfFalseOrPop(_) = self.0.get(pc + 1)? else {
             return None;
@@ -228,7 +229,8 @@ pub(super) enum TruthTest {
     Condition,
     /// `value or other` used to supply a default value, rather than as a condition.
     Fallback,
-    /// `value and value | bool`, where the first operand only guards against a missing key.
+    /// A test that only guards against a missing key, such as the first `value` in `value and
+    /// (value | bool)`.
     Presence,
 }
 
@@ -248,10 +250,10 @@ impl<'s> Names<'s> {
         self.copies.extend(target.map(str::to_owned).zip(source));
     }
 
-    /// Traces the variable `name` back to the template's inputs, the variables that it never
-    /// assigns.
+    /// Returns the template inputs from which the variable `name` can get its value. An input is a
+    /// variable that the template never assigns.
     ///
-    /// For example, after `{% set a = b %}`, both `a` and `b` trace back to `b`.
+    /// For example, after `{% set a = b %}`, the result is `b` for both `a` and `b`.
     pub(super) fn list_free_sources(&self, name: &'s str) -> Vec<&'s str> {
         let mut sources = BTreeSet::from([name]);
         let mut pending = vec![name];

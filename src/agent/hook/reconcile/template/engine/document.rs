@@ -23,7 +23,8 @@ pub(super) struct DocumentBuilder {
 impl DocumentBuilder {
     /// Parses JSON into template values. Returns `None` if the JSON is invalid.
     pub(super) fn parse_json(&self, text: &str) -> Option<Value> {
-        // Build no intermediate JSON tree, for speed: a template can parse thousands of values.
+        // Deserialize directly into template values, without an intermediate JSON tree. Speed
+        // matters, because a template can parse thousands of values.
         let mut parser = serde_json::Deserializer::from_str(text);
         let document = parser.deserialize_any(self).ok()?;
         parser.end().ok()?;

@@ -97,17 +97,18 @@ pub(super) fn explained(message: String) -> Error {
 #[derive(Default)]
 pub(super) struct Findings {
     pub(super) warnings: Vec<Warning>,
-    /// The origin of the first mapping that the template iterated over in sorted order instead of
-    /// its written order. If the sorting has changed the output, the warning points to this
-    /// mapping.
+    /// The location to report in a warning if sorting mappings by key has changed the template's
+    /// output. It points to the first reordered mapping that the template iterated over.
     pub(super) reordered: Option<MappingSource>,
-    /// Hashes that identify the mappings that the template iterated over in a changed (sorted)
-    /// order. Each hash covers one mapping's field names. Used in a cache key (see
-    /// `order::fingerprint`).
+    /// A hash of the field names of each reordered mapping that the template iterated over.
+    ///
+    /// Finding out whether sorting has changed the output takes a second render. The answer is
+    /// cached, with these hashes as part of the cache key (see `order::fingerprint`).
     pub(super) reordered_names: BTreeSet<u64>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,
-    /// The error message for the first unsupported `vars` value that the template read.
+    /// The error message if the template read a `vars` value that hooks do not support, such as one
+    /// encrypted by Ansible Vault. Only the first error is kept.
     pub(super) unusable: Option<String>,
 }
 

@@ -19,8 +19,9 @@ use super::rules::{is_list, list_items};
 /// lines into the output. A more deeply nested value counts as unsafe.
 const DEPTH_MAX: usize = 150;
 
-/// The filters and methods that only copy line breaks from their operands, or add them as
-/// formatting. The entry `""` stands for all operators.
+/// The filters and methods whose result is safe to print if all their operands are safe. They only
+/// copy existing line breaks, or add line breaks as formatting. The entry `""` stands for all
+/// operators.
 ///
 /// `b64decode`, for example, is not listed, because it can turn one line into arbitrary lines.
 #[rustfmt::skip]
@@ -49,7 +50,8 @@ pub(super) fn allow(value: &Value) -> Value {
     }
 }
 
-/// Marks `result` as safe to print if its line breaks cannot have been injected by a key's value.
+/// Marks `result` as safe to print if all `operands` are safe, and the operation only copies line
+/// breaks or adds them as formatting.
 ///
 /// `name` is the filter or method that computed `result` from `operands`, or empty for an operator.
 pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
@@ -58,8 +60,8 @@ pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
         Some(letters.filter_map(find_control).count())
     };
     let only_copies = match name {
-        // Accept `regex_replace` only if all escapes in its replacement are group references, such
-        // as `\1`. An escape such as `\n` would create a new line break.
+        // `regex_replace` can create a new line break with an escape such as `\n`. Rule that out by
+        // requiring every escape in the replacement to be a group reference, such as `\1`.
         "regex_replace" => operands
             .get(2)
             .and_then(Value::as_str)
@@ -70,7 +72,7 @@ pub(super) fn inherit(name: &str, operands: &[Value], result: Value) -> Value {
         _ => COPYING.contains(&name),
     };
 
-    // Copying or formatting text is safe only if every operand is itself safe to print.
+    // Check every operand, because an unsafe one could pass on a line break from a key's value.
     let needs_mark = only_copies && !is_allowed(&result, 0);
     if needs_mark && operands.iter().all(|operand| is_allowed(operand, 0)) {
         return allow(&result);
@@ -83,11 +85,11 @@ fn has_only_groups(replacement: &str) -> bool {
     escapes.all(|escape| matches!(escape.as_bytes(), [b'g' | b'1'..=b'9', ..]))
 }
 
-/// Strips the `| safe` marks from the operands of `replace`, so that the filter works on multi-line
-/// input.
+/// Converts the safe strings (as from `| safe`) among the operands of `replace` to ordinary
+/// strings.
 ///
-/// If any operand is marked, MiniJinja first escapes the input, and oxetcd's escaping rejects line
-/// breaks.
+/// If any operand is a safe string, MiniJinja escapes the input first. That would fail on
+/// multi-line input, because oxetcd's escaping rejects line breaks.
 pub(super) fn remove_marks(operands: &[Value]) -> Vec<Value> {
     let remove = |operand: &Value| {
         operand

@@ -50,8 +50,8 @@ pub(crate) use vars::{Vars, check_vars};
 
 /// A template counts as large if it reads this many keys, or produces `LARGE_BYTES_MIN` bytes.
 ///
-/// Checking whether the order of mappings affects the output takes a second rendering. For a large
-/// template, the result of that check is cached.
+/// For a large template, the engine caches whether sorting mappings changes the output, because
+/// finding that out takes a second rendering.
 const LARGE_KEYS_MIN: usize = 500;
 const LARGE_BYTES_MIN: usize = 32 << 10;
 
@@ -84,8 +84,9 @@ pub(crate) struct Input<'a> {
     pub(crate) environment: &'a Variables,
     pub(crate) vars: &'a Vars,
     pub(crate) host: &'a HostFacts,
-    /// A cache from the hook's previous rendering: whether sorting mappings changes a template's
-    /// output. A hit saves rendering the template a second time to find out.
+    /// A cache of whether sorting mappings by key changes the template's output, from the previous
+    /// rendering. On a cache miss, the engine renders twice to decide whether to warn about the
+    /// order.
     pub(crate) order_verdicts: &'a OrderVerdicts,
     /// The maximum number of MiniJinja instructions to execute. Callers set it if they cannot
     /// enforce a time limit.
@@ -131,8 +132,8 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
         Err(error) => return Err(RenderError { warnings, ..error }),
     };
 
-    // Warn if the output has changed because mappings were sorted. They are sorted for
-    // compatibility with release 0.3.0.
+    // Mappings are sorted by key for compatibility with release 0.3.0. Warn if the output would be
+    // different without that sorting.
     let mut order_verdicts = OrderVerdicts::new();
     if let Some(mapping) = findings.reordered {
         let fingerprint = order::fingerprint(input.text, &findings.reordered_names);

@@ -93,10 +93,10 @@ pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)
     pairs.into_iter().flatten()
 }
 
-/// Runs `step` without recording that it iterates over sorted mappings. Such iteration normally
-/// triggers a check of whether sorting has changed the template's output.
+/// Runs `step`, whose result must not depend on the order of any mapping's entries.
 ///
-/// The result of `step` must not depend on the order of any mapping's entries.
+/// Normally, iterating over a reordered mapping makes the engine render the template again, to see
+/// whether the order affects the output. Iterating inside `step` does not trigger that check.
 pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     let before = findings::update(|findings| findings.reordered.take());
     let result = step();
@@ -104,11 +104,10 @@ pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Returns the key under which [`OrderVerdicts`] caches whether sorting mappings changes the output
-/// of `template`.
+/// Returns the key for `template` in the [`OrderVerdicts`] cache.
 ///
-/// `reordered_names` has a hash of the field names of each reordered mapping that the template
-/// iterated over. Values are left out, so that changing one does not invalidate the cache.
+/// `reordered_names` has one hash for each reordered mapping that the template iterated over. The
+/// hashes cover only field names, so that changing a value does not invalidate the cache.
 pub(super) fn fingerprint(template: &str, reordered_names: &BTreeSet<u64>) -> u64 {
     let mut hasher = DefaultHasher::new();
     template.hash(&mut hasher);

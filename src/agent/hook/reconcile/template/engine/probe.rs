@@ -29,10 +29,10 @@ pub(super) struct Mode {
     /// Whether mappings are sorted by key, as release 0.3.0 did. This covers both literals in the
     /// template and parsed documents.
     pub(super) sorts_mappings: bool,
-    /// Whether to mark multi-line strings as safe to print if they come from the template or from
-    /// `vars`. Unmarked strings cannot print line breaks, so a key's value cannot inject lines.
+    /// Whether strings from the template itself or from `vars` are marked as allowed to print line
+    /// breaks. Values from keys get no such mark, so they cannot inject lines into the file.
     ///
-    /// Set for Ansible templates that read keys or environment variables.
+    /// True for Ansible templates that read keys or environment variables.
     pub(super) marks_line_breaks: bool,
 }
 
@@ -42,7 +42,8 @@ impl Mode {
         self.options.is_ansible && !self.marks_line_breaks
     }
 
-    /// Prepares a literal from the template's source for rendering in this mode.
+    /// Applies this mode's `marks_line_breaks` or `sorts_mappings` setting to a literal from the
+    /// template.
     pub(super) fn prepare_literal(self, value: &Value, line: usize) -> Value {
         if self.marks_line_breaks {
             // The template's author wrote these line breaks, so they are safe to print.
@@ -103,27 +104,31 @@ pub(super) struct Condition {
     pub(super) test: TruthTest,
     /// The variable's name, if the tested expression is just a variable.
     pub(super) variable: Option<String>,
-    /// The variable name to report if the tested value is undefined. `None` if an undefined value
-    /// is acceptable.
+    /// The name to show in the error if the tested value is undefined. `None` if the value is
+    /// optional, such as a key or a JSON field.
     pub(super) required: Option<String>,
 }
 
-/// A template operation, such as a filter call, that is intercepted so that it can be checked at
-/// run time. An `Action` returns a value to the template, whereas a `Check` only inspects values.
+/// An operation, such as a filter call, that a probe performs on the template's behalf, so that the
+/// operands can be validated first. The template continues with the operation's result. A `Check`,
+/// in contrast, only inspects a value.
 #[derive(Debug)]
 pub(super) enum Action {
     Filter(String),
     Test(String),
     Method(String),
     Function(String),
-    /// Tracks a string through an operator, such as `a[1:]`. Records which key the result came
-    /// from, and whether its line breaks are safe to print. The operands are passed as a tuple.
+    /// Copies metadata from an operator's operands to its result, for example from `a` to `a[1:]`.
+    /// The operands are passed as a tuple.
+    ///
+    /// The metadata says which key a string came from, and whether the string is allowed to add
+    /// line breaks to the rendered file.
     Derive,
     SortMapping,
 }
 
-/// Registers the internal MiniJinja test and filter through which an instrumented template runs a
-/// `Check` or an `Action`.
+/// Registers a MiniJinja test that runs a `Check`, and a filter that runs an `Action`. The
+/// `rewrite` module inserts calls to both into a template's bytecode.
 pub(super) fn add(engine: &mut Environment<'_>) {
     engine.add_test(
         PROBE,
@@ -302,14 +307,15 @@ impl Probe<Action> {
         })
     }
 
-    /// Propagates metadata from the `operands` of the operation `name` to its `result`.
+    /// Tags the `result` of the operation `name` with two facts derived from its `operands`: which
+    /// key the value came from, and whether its line breaks are safe to print.
     fn derive(&self, name: &str, operands: &[Value], mut result: Value) -> Value {
         if self.mode.is_plain_ansible() {
             return result;
         }
         if self.mode.marks_line_breaks {
-            // Track whether the line breaks are safe to print, so that a key's value cannot inject
-            // lines into the file.
+            // Track whether line breaks in the result could have come from a key's value, so that
+            // such a value cannot inject lines into the rendered file.
             result = line_breaks::inherit(name, operands, result);
         }
 
@@ -372,8 +378,10 @@ fn to_short_name(name: &str) -> &str {
     name.strip_prefix("ansible.builtin.").unwrap_or(name)
 }
 
-/// Adds `name` to an "unknown filter" or "unknown test" error. Leaves the error unchanged if it is
-/// about a filter or test that was passed as an argument, as in `map('typo')`.
+/// Adds `name` to an "unknown filter" or "unknown test" error that has no details yet.
+///
+/// Skips names with the `CHECKED` prefix, because those filters always exist. Their error is about
+/// an argument, as in `map('typo')`.
 fn name_unknown(error: Error, name: &str) -> Error {
     let is_unknown = matches!(
         error.kind(),

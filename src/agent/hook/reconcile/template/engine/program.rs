@@ -138,8 +138,8 @@ impl<'s> Program<'s> {
             .map(|(name, block)| (*name, rewriter.rewrite(Code(block))))
             .collect();
 
-        // Keep a key's value from injecting lines into the file: in the "one line" mode, printing a
-        // value with a line break is an error.
+        // Use the custom "one line" escaping mode, in which printing a value with a line break is
+        // an error. Otherwise, a key's value could inject lines into the file.
         let escaping = if mode.is_plain_ansible() {
             // This template reads no keys or environment variables, so it needs no protection.
             AutoEscape::None

@@ -18,8 +18,8 @@ use super::rules::{Rules, is_collection_text};
 use super::vars::Vars;
 use crate::agent::hook::reconcile::keys::tree::Tree;
 
-/// The slot reserved for [`PROBE`] in MiniJinja's lookup cache of filters and tests. The inserted
-/// runtime checks call `PROBE`. The template's own filters and tests move up one slot to make room.
+/// The slot in MiniJinja's lookup cache for `PROBE`, the internal filter and test that checks types
+/// at runtime. To free this slot, the template's own filters and tests each move up by one.
 const PROBE_SLOT: u8 = 0;
 
 /// The number of slots in MiniJinja's lookup cache for filters and tests.
@@ -27,8 +27,8 @@ const SLOTS: u8 = 50;
 /// The slot number that tells MiniJinja not to cache a lookup.
 const NO_SLOT: u8 = u8::MAX;
 
-/// Common filters and tests that are called directly, to save time. They need no runtime type
-/// check, and no tracking of which key their result came from.
+/// Common filters and tests that are not wrapped in a runtime check (a probe), to save time. They
+/// need no type check, and no tracking of which key their result came from.
 const UNPROBED_FILTERS: [&str; 5] = ["bool", "d", "default", "float", "int"];
 const UNPROBED_TESTS: [&str; 5] = ["address", "defined", "host", "name", "undefined"];
 
@@ -98,8 +98,9 @@ impl<'s> Rewriter<'_, 's> {
             return None;
         };
 
-        // Check only keys given as string literals. A computed key could come from a recursive walk
-        // of the tree, which legitimately visits every leaf key.
+        // Check only keys given as string literals, to avoid false positives. A template that walks
+        // the tree recursively calls `ls` on every key it finds, including keys that are not
+        // directories.
         let key = self.tree.watched(code.find_text_operand(pc, 0)?).ok()?;
         let node = self.tree.find(&key)?;
         if node.is_dir || !is_collection_text(node.value.as_ref()?) {
@@ -110,8 +111,9 @@ impl<'s> Rewriter<'_, 's> {
 
     /// Builds the runtime check for the template condition at instruction `pc`.
     ///
-    /// The result's `required` field names the variable to report if the tested value is undefined.
-    /// It is `None` if the value is optional, such as a key, a JSON field or an optional argument.
+    /// If the tested variable must be defined, stores its name in `Condition::required`. Leaves
+    /// that field `None` for a value that is allowed to be missing, such as a key, a JSON field or
+    /// an optional argument.
     fn describe_condition(&self, code: Code<'_, 's>, pc: u32, test: TruthTest) -> Condition {
         let mut condition = Condition {
             test,
@@ -236,7 +238,8 @@ impl<'s> Patch<'s> {
                 self.check_operands(kind, literal);
             }
             I::GetItem => self.check_operands(Operator::Subscript, literal),
-            // Skip the check for the fields of `ls()` entries, to keep loops over many keys fast.
+            // Exempt the field names of `ls()` entries from `Check::Field` below, to keep loops
+            // over many keys fast.
             I::GetAttr("key" | "name" | "value" | "dir") if code.variable(previous).is_some() => {}
             // Check `x.field`, in case `x` is a key's value that the template forgot to parse.
             I::GetAttr(_) => self.check_top(Check::Field),

@@ -39,8 +39,7 @@ const OF_COLLECTION: &[&str] = &[
     "values",
 ];
 
-/// The result of a type check. It is `Err` only if the mistake must fail the rendering, and `Ok`
-/// after a mere warning.
+/// The result of a type check. `Err` aborts the rendering. A check that only warns returns `Ok`.
 type Checked = Result<(), Error>;
 
 /// The type checker for one line of a template.
@@ -60,16 +59,16 @@ impl Rules {
         Ok(())
     }
 
-    /// Returns whether `value` is a string that satisfies `has_form` and is subject to type checks.
+    /// Returns whether `value` is a string that satisfies `has_form`.
     ///
-    /// With `syntax: ansible`, only strings from keys are type-checked. All other strings must
-    /// behave as they do in Ansible.
+    /// With `syntax: ansible`, the string must also come from a key. Other strings are exempt from
+    /// type checks, because they must behave as they do in Ansible.
     fn is_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
         value.as_str().is_some_and(has_form) && (!self.options.is_ansible || is_from_key(value))
     }
 
-    /// Returns the same as `is_text`, except false for a value that the template explicitly
-    /// converted with the `string` filter.
+    /// Returns whether `value` satisfies `is_text`, and the template has not explicitly made it a
+    /// string with `| string`.
     fn is_unintended_text(self, value: &Value, has_form: impl Fn(&str) -> bool) -> bool {
         self.is_text(value, has_form) && !trace::find_origin(value).is_declared_text
     }
@@ -127,7 +126,8 @@ impl Rules {
             // number.
             let is_quantity = |written: &str| {
                 if is_from_key(text) {
-                    // Ignore a unit, as in `512M`.
+                    // Strip trailing letters, so that a value such as `512M` also counts as a
+                    // number.
                     is_number(written.trim_end().trim_end_matches(char::is_alphabetic))
                 } else {
                     // Allow `'0' * width`, which is a padding idiom.
@@ -151,9 +151,13 @@ impl Rules {
                 return self.report(Mistake::NumberComparison, text);
             }
 
-            // A string never equals a boolean, so report `'yes' == true` and `get(KEY) == true`.
-            // Allow `get(KEY, false) != false`, a test for existence, unless the key's value looks
-            // like a boolean.
+            // A string never equals a boolean. Report the comparison in two cases:
+            //
+            // - The string looks like a boolean, as in `'yes' == true`.
+            // - A key's value is compared with `true`.
+            //
+            // Other comparisons with `false` are allowed, because `get(KEY, false) != false` tests
+            // whether a key exists.
             let is_flag_comparison = other.kind() == ValueKind::Bool
                 && (self.is_text(text, is_flag) || other.is_true() && trace::is_key_value(text));
             if is_flag_comparison {
@@ -232,8 +236,9 @@ impl Rules {
             return self.check_parsed(container);
         }
 
-        // Catch a search that cannot match, such as `'80' in [80, 443]`. One sampled element of the
-        // item's type is enough to pass, because `[true, 'true']` mixes types on purpose.
+        // Report a search that cannot match because the types differ, such as `'80' in [80, 443]`.
+        // Accept the search if any sampled element has the same type as `item`, because a list such
+        // as `[true, 'true']` mixes types on purpose.
         let sample = || order::ignore_listing(|| list_items(container)).take(SAMPLE_ITEMS);
         if sample().any(|candidate| candidate.kind() == item.kind()) {
             return Ok(());
@@ -381,10 +386,10 @@ impl Rules {
     }
 }
 
-/// Fails if `value` is a string. The error suggests converting it to a number.
+/// Fails if `value` is a string, with an error that suggests converting it to a number.
 ///
-/// Call this only before an operation that would reject a string anyway. It fails even for a hook
-/// without `strict`, so any other use could break a working template.
+/// This check also applies to hooks without `strict`. To avoid breaking their templates, call it
+/// only before an operation that would reject a string anyway.
 pub(super) fn require_number(value: &Value) -> Checked {
     if value.as_str().is_some() {
         return Err(Mistake::Arithmetic.to_error(value));
@@ -410,8 +415,9 @@ fn find_first_difference(left: &Value, right: &Value) -> Option<(Value, Value)> 
     order::ignore_listing(|| pairs.find(|(left, right)| left != right))
 }
 
-/// Returns whether `value` is a string that starts or ends with a non-digit, and does not come from
-/// a key. Such an operand shows that `+` is meant as concatenation, as in `major + '-1'`.
+/// Returns whether the operand `value` shows that `+` is meant as concatenation, as `'-1'` does in
+/// `major + '-1'`. It must be a string that starts or ends with a non-digit, and must not come from
+/// a key.
 fn has_separator(value: &Value) -> bool {
     let text = value.as_str().unwrap_or_default();
     let is_separator = |letter: char| !letter.is_ascii_digit();

@@ -126,7 +126,8 @@ pub(crate) fn check_vars(key: &str, document: &[u8]) -> Result<(), RenderError> 
     Vars::default().add_document(key, document)
 }
 
-/// A converter from one `vars` variable to a MiniJinja value.
+/// The context for converting a template variable to a MiniJinja value. For error messages, it
+/// holds the variable's `name` and the `key` that defines the variable.
 struct Converter<'a> {
     name: &'a str,
     key: &'a Arc<str>,
@@ -199,7 +200,6 @@ impl Converter<'_> {
             }
         }
 
-        // No guard is needed if all items are supported.
         if unusable.is_empty() {
             return if self.mode.options.is_ansible {
                 ansible::to_mutable(&collection)

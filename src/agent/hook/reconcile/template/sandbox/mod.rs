@@ -67,7 +67,7 @@ pub fn enable_template_sandbox() {
     IS_ENABLED.store(true, Ordering::Relaxed);
 }
 
-/// Runs a job without waiting for a concurrency slot, and blocks until the job ends.
+/// Runs a template rendering job synchronously. Unlike `run`, ignores the limit on concurrent jobs.
 pub(crate) fn run_blocking(job: &Job, tree: &Arc<Tree>) -> Result<Rendering, SandboxError> {
     Pool::default().run(job, tree, &mut |_| true)
 }
@@ -134,7 +134,7 @@ async fn run_in_slot(
 
         // Ignore a send error, because the caller may be gone.
         let _ = sender.send(result);
-        // Drop the pool only after sending, because this can block until a child process exits.
+        // Send the result first, because dropping the pool can block until a child process exits.
         drop(pool);
     });
     receiver.await.map_err(io::Error::other)?

@@ -15,7 +15,8 @@ use crate::agent::hook::reconcile::template::engine::{OrderVerdicts, RenderError
 /// A message from the child process to its parent.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Reply {
-    /// A request for one page of keys, by page number. The parent responds with one frame.
+    /// A request for the page (a batch of the hook's keys) with this number. The child fetches keys
+    /// on demand, and the parent sends each page as one message.
     NeedsPage(usize),
     /// A notice that the current template was rendered. The rendered text follows in the next
     /// frame.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 /// A user's entry in `/etc/passwd`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Account {
-    /// The numeric user ID, from the entry's third field.
+    /// The numeric user ID, which is set as the owner of the user's `authorized_keys` file.
     pub uid: u32,
     /// The numeric ID of the user's primary group.
     pub gid: u32,

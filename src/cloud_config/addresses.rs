@@ -6,9 +6,10 @@ use std::net::{IpAddr, Ipv4Addr};
 /// The scope (private or public) and IP family of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The address that replaces `$private_ipv4`.
+    /// The address for `$private_ipv4`. The environment variable `COREOS_PRIVATE_IPV4` can supply
+    /// it.
     PrivateIpv4,
-    /// The address that replaces `$public_ipv4`.
+    /// The address for `$public_ipv4`. The environment variable `COREOS_PUBLIC_IPV4` can supply it.
     PublicIpv4,
     /// The address that replaces `$private_ipv6`.
     PrivateIpv6,
@@ -66,7 +67,8 @@ pub struct Addresses {
     known: [Option<IpAddr>; 4],
 }
 
-/// The error from `Addresses::set`, for example if an IPv6 address is given for `$private_ipv4`.
+/// The error for text that is not an IP address of the required family, such as an IPv6 address
+/// given for `$private_ipv4`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} is {text:?}, expected an {} address", .kind.variable(), .kind.family())]
 pub struct InvalidAddress {

@@ -97,7 +97,7 @@ fn find_item(document: &Node) -> Option<&Node> {
 
 fn has_path(item: &Node) -> bool {
     let path = item.get("path").and_then(Node::scalar).map(paths::clean);
-    // Accept /run/credstore too, because systemd also loads credentials from there.
+    // Treat `/run/credstore` like `/etc/credstore`, because systemd loads credentials from both.
     path.is_some_and(|path| path.replacen("/run/", "/etc/", 1) == DOCUMENT)
 }
 
@@ -109,8 +109,10 @@ fn decode(item: &Node) -> Vec<u8> {
     check::decode_file(&to_entry(item), &mut Report::default()).unwrap_or_default()
 }
 
-/// Puts variables such as `$private_ipv4` back into the embedded cloud-config, because they must be
-/// substituted anew at each boot. `written` is its `write_files` item before substitution.
+/// Undoes variable substitution in the `write_files` item that contains the embedded cloud-config.
+/// Variables such as `$private_ipv4` must remain, because they are substituted again at each boot.
+///
+/// `written` is the original item, before substitution.
 fn restore_variables(outer: &mut Node, written: &Node) {
     let Value::Map(pairs) = &mut outer.value else {
         return;
@@ -263,8 +265,8 @@ fn move_to(node: &mut Node, position: Position) {
     }
 }
 
-/// Selects the sections of an embedded cloud-config to parse. Warns about every section except
-/// `coreos`, the only one that is applied.
+/// Returns the `coreos` section of an embedded cloud-config, along with any unknown sections. Warns
+/// about every section other than `coreos`, because only `coreos` is applied.
 fn select_sections(inner: &Node, report: &mut Report) -> Vec<(Node, Node)> {
     let mut pairs = inner.pairs().to_vec();
     pairs.retain(|(key, _)| {
@@ -277,7 +279,8 @@ fn select_sections(inner: &Node, report: &mut Report) -> Vec<(Node, Node)> {
             quoted(name)
         );
         report.warning(key.position.without_column(), message);
-        // Keep a section with an unknown name, so that validation reports it.
+        // Drop the section if its name is valid in a cloud-config. Otherwise keep it, so that
+        // validation reports the unknown name.
         Sections::from_names([name]).is_err()
     });
     pairs

@@ -12,7 +12,7 @@ pub const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 /// The first line of a cloud-config; trailing white space is ignored.
 const HEADER: &str = "#cloud-config";
 
-/// The content of an input document in a supported format.
+/// An input document after decompression and format detection. Its YAML is not parsed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Form {
     /// The text of a cloud-config, including the `#cloud-config` line.

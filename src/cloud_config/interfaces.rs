@@ -79,8 +79,8 @@ pub(super) fn rank(addresses: &[InterfaceAddress]) -> Vec<&InterfaceAddress> {
     let mut ranked: Vec<_> = addresses.iter().collect();
     ranked.sort_by_key(|entry| {
         let is_virtual = !entry.is_physical && !entry.has_default_route;
-        // Prefer a private network to an internet-facing interface. Look at the interface's other
-        // addresses too, because it can also have a private one, such as DigitalOcean's anchor IP.
+        // Rank an address lower if its interface faces the internet. This applies even to a private
+        // address on that interface, such as DigitalOcean's anchor IP.
         let is_on_uplink = addresses.iter().any(|other| {
             other.interface == entry.interface
                 && other.address.is_ipv4() == entry.address.is_ipv4()
@@ -105,7 +105,7 @@ fn default_routes(v4_table: &str, v6_table: &str) -> Vec<String> {
 
     for line in v6_table.lines() {
         let columns: Vec<&str> = line.split_whitespace().collect();
-        // A default route has zeros as its destination and prefix length (column 2).
+        // A default route has zeros as its destination (column 1) and prefix length (column 2).
         if let [destination, "00", _, _, _, metric, .., interface] = columns[..]
             && destination.bytes().all(|digit| digit == b'0')
             && interface != "lo"

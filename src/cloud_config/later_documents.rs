@@ -25,8 +25,8 @@ pub(super) fn check(text: &str, report: &mut Report) {
             top.min(indent)
         };
 
-        // Track whether the line is in another tool's section. A key such as `tls` is not one of
-        // etcd's security settings there, so it must not cause an error.
+        // Track whether the line is in another tool's section, so that a key such as that tool's
+        // `tls` is not reported as a security setting of etcd.
         let starts_etcd_section = ["coreos:", "etcd:", "etcd2:"]
             .iter()
             .any(|key| line.contains(key));

@@ -23,7 +23,8 @@ pub struct HostState {
     pub hooks: HostHooks,
 }
 
-/// The cloud provider's settings that come with a document, for example on a config drive.
+/// The settings that a cloud provider supplies alongside a cloud-config document, for example on a
+/// config drive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Metadata {
     /// The host name, used if the document sets none.

@@ -52,7 +52,7 @@ pub(super) const CREDENTIAL_RECORD: &str = "/etc/credstore/.etcd-cloudinit";
 /// A marker file that exists while a run changes the host, so that the next run can detect an interruption.
 pub const INCOMPLETE: &str = "/run/etcd-cloudinit/incomplete";
 
-/// The suffix that is appended to a hook's name to form its file name.
+/// The required extension of hook files. A `.yml` file is not loaded as a hook.
 pub const HOOK_EXTENSION: &str = ".yaml";
 
 /// Returns the path of the drop-in that sets a service's environment variables.

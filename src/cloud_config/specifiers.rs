@@ -58,9 +58,11 @@ pub(super) fn expand(
     }
 }
 
-/// Makes `--validate` treat this host as the first member of `initial-cluster`, if its `name`
-/// contains a specifier such as `%H`. The name would otherwise expand to a placeholder, and be
-/// reported as missing from that list.
+/// Replaces a `name` that contains a specifier such as `%H` with the first name in
+/// `initial-cluster`.
+///
+/// `--validate` needs this because it uses the dummy host name `example`, and would report that
+/// name as missing from `initial-cluster`.
 fn assume_first_member(etcd: &mut Node) {
     let list = etcd.get("initial-cluster").or(etcd.get("initial_cluster"));
     let Some((first, _)) = list

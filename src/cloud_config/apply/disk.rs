@@ -105,18 +105,13 @@ pub(super) fn read(target: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
 }
 
 pub(super) struct Written {
-    /// Whether the file's owner could be set.
+    /// Whether the file has the requested owner. False if `chown` was not permitted.
     pub(super) owned: bool,
     /// Whether the file was overwritten in place. That is necessary if the file is a mount point,
     /// which cannot be replaced.
     pub(super) in_place: bool,
 }
 
-/// Returns the parent directory of `target`.
-///
-/// # Errors
-///
-/// The target is the root directory.
 pub(super) fn parent_of(target: &Path) -> io::Result<&Path> {
     let none = || io::Error::other("the root directory is not a file");
     target.parent().ok_or_else(none)
@@ -181,11 +176,12 @@ pub(super) fn exists(target: &Path) -> bool {
     fs::symlink_metadata(target).is_ok()
 }
 
-/// Removes a file and syncs its directory.
+/// Removes a file, and syncs its directory so that the removal survives a crash.
 ///
 /// # Errors
 ///
-/// The file cannot be removed, or the directory not synced.
+/// Fails if the file is missing or cannot be removed. Also fails if the sync fails, although the
+/// file is gone by then.
 pub(super) fn remove(target: &Path) -> io::Result<()> {
     fs::remove_file(target)?;
     atomic_file::sync_directory_of(target)

@@ -3,7 +3,8 @@
 use std::io;
 use std::process::ExitStatus;
 
-/// An error while applying a cloud-config to the host.
+/// An error while applying a cloud-config. Some errors, such as `Owner` and `Keys`, do not stop the
+/// remaining steps.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The lock file that prevents concurrent runs of `etcd-cloudinit` cannot be opened or locked.
@@ -23,7 +24,7 @@ pub enum Error {
     Write {
         /// The absolute path of the file, without the `--root` prefix.
         path: String,
-        /// The error from creating the file's directory or from writing the file.
+        /// The cause, such as a full disk or a parent directory that cannot be created.
         error: io::Error,
     },
     /// An obsolete file cannot be deleted, such as the file of a hook that the document no longer
@@ -32,7 +33,7 @@ pub enum Error {
     Remove {
         /// The path as seen on the target host, without any `--root` prefix.
         path: String,
-        /// The cause, such as a read-only file system.
+        /// The error from deleting the file or from syncing its directory.
         error: io::Error,
     },
     /// The link from a unit file to `/dev/null`, which masks the unit, cannot be created.
@@ -55,7 +56,7 @@ pub enum Error {
     /// this error counts as a warning.
     #[error("cannot set the owner of {path} to {owner}: no such user or group, or not permitted")]
     Owner {
-        /// The file or directory whose owner was not set.
+        /// The path of a file from the cloud-config, or of a user's `.ssh` directory.
         path: String,
         /// The requested owner, in the syntax of chown(1).
         owner: String,
@@ -66,7 +67,7 @@ pub enum Error {
     Keys {
         /// The user's login name, such as `core`.
         user: String,
-        /// The error from accessing the user's `.ssh` directory or `authorized_keys` file.
+        /// The cause, such as a failure to open or create the user's `.ssh` directory.
         error: io::Error,
     },
     /// Spawning a program or waiting for it failed.

@@ -51,7 +51,8 @@ impl SshDirectory {
     ///
     /// The directory or one above it cannot be created, or was replaced meanwhile.
     pub(super) fn create(root: &Path, home: &str, owner: Option<Ids>) -> io::Result<(Self, bool)> {
-        // Follow symbolic links up to and including the home directory, because the administrator controls those.
+        // Follow symbolic links in the path `home`, because the administrator controls them. Links
+        // inside the home directory are not followed, because the user controls those.
         disk::create_parent_of(&root::resolve_parent(root, &format!("{home}/{DIRECTORY}"))?)?;
         let above = open_home(root, home)?;
         mkdirat(&above, DIRECTORY, Mode::S_IRWXU)?;

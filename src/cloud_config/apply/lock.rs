@@ -48,9 +48,8 @@ pub(super) fn take(root: &Path, is_host: bool) -> io::Result<RunLock> {
         open(&directory.join("lock"))?
     } else {
         match take_temporary(root.join(TEMPORARY_FILE)) {
-            // The lock file cannot be created, because `root` is not writable. Lock the `root`
-            // directory itself instead of failing, because the run may need to write only to
-            // subdirectories.
+            // If `root` is not writable, lock the directory itself instead of a lock file. The run
+            // can still succeed if it writes only to subdirectories.
             Err(error)
                 if matches!(
                     error.kind(),

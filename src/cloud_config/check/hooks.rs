@@ -11,7 +11,8 @@ use crate::cloud_config::paths;
 use crate::cloud_config::quote;
 use crate::cloud_config::report::{Position, Report, quoted};
 
-/// The hook files to write and remove when a cloud-config is applied.
+/// The changes that a cloud-config makes to a host's hook files. An obsolete file is kept if it was
+/// edited on the host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HookChanges {
     /// The hook files to write, one for each hook in the document.

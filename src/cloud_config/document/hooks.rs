@@ -20,7 +20,8 @@ pub struct Hook {
     pub position: Position,
     /// The hook's name. Its file is called `<name>.yaml`.
     pub name: Option<Located<String>>,
-    /// The settings as (hook file key, value) pairs. If a key is repeated, the last value wins.
+    /// The settings to write to the hook's file, as (name, value) pairs. If a name is repeated, the
+    /// last value wins.
     pub settings: Vec<(&'static str, Setting)>,
 }
 

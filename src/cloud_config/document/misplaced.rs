@@ -64,7 +64,7 @@ pub(super) fn check(root: &Node, document: &Document, report: &mut Report) {
     }
 }
 
-/// Returns whether the top-level `entry` appears to define a YAML anchor that `later` refers to.
+/// Guesses whether the entry `later` is a YAML alias of the top-level `entry`.
 fn is_anchor_of(entry: &Entry<'_>, later: &Entry<'_>) -> bool {
     let is_same = match entry.value.scalar() {
         // Detect an alias by its position, because the parser gives an alias the same position as
@@ -115,11 +115,11 @@ impl Search<'_> {
         match section.name.as_str() {
             // Skip `etcd-roles`: its keys are arbitrary role names, and its own parser already rejects unknown settings.
             "etcd_roles" => {}
-            // `coreos.etcd2` is ignored if the document also has `coreos.etcd`, so check it for
-            // security settings that would be lost.
+            // Report security settings in `coreos.etcd2` that would have no effect. That section is
+            // ignored if `coreos.etcd` also exists.
             "etcd2" if section.value.is_map() => {
                 for entry in section.value.quiet_entries() {
-                    // Certificate options are not listed, because `refuse_ignored_tls` reports
+                    // Certificate options need no check here, because `refuse_ignored_tls` reports
                     // them.
                     if matches!(entry.name.as_str(), "tls" | "secret" | "join_token") {
                         self.check_key(&entry);

@@ -177,8 +177,11 @@ fn check_paths(root: &Node, node: &Node, written: &[Located<String>], report: &m
     }
 }
 
-/// Checks whether `entry` looks like a `path` setting for an etcd configuration or credential file.
-/// If so, returns that file's correct path. A credential's path is recognized even with one typo.
+/// Returns the path of the etcd configuration or credential file that `entry` was probably meant to
+/// name, if any.
+///
+/// Tolerates mistakes, so that the caller can report them: a misspelled `path` key, wrong syntax
+/// such as `path=/etc/default/etcd`, or one typo in a credential's path.
 fn find_intended_path(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let (key, given) = match entry.written.split_once([':', '=', ' ']) {
         Some(parts) => parts,
@@ -204,8 +207,9 @@ fn find_intended_path(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let meant = paths.find(|path| {
         path.len().abs_diff(given.len()) <= 1 && strsim::osa_distance(path, given) <= 1
     })?;
-    // Accept a near miss as deliberate if the document also mentions it after a colon, as in
-    // systemd's `LoadCredential=NAME:PATH`. The credential is then probably loaded from that path.
+    // If `given` differs from `meant`, treat it as a typo unless the document also contains
+    // `:<given>`. That text probably belongs to systemd's `LoadCredential=NAME:PATH`, which means
+    // that the path is intentional.
     (meant == given || !has_text(root, &format!(":{given}"))).then_some(meant)
 }
 

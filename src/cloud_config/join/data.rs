@@ -75,8 +75,8 @@ pub(super) fn check(
         });
     }
 
-    // Refuse to rename the member. Accept a name with a systemd specifier such as `%H`, because the
-    // daemon then keeps its stored name.
+    // Refuse to rename the member. A name with a systemd specifier such as `%H` does not count as a
+    // rename, because the daemon then keeps its stored name.
     match get(next, NAME) {
         Some(wanted) if wanted != member.name && !wanted.contains('%') => Err(Conflict::Renamed {
             stored: member.name,
@@ -145,21 +145,21 @@ fn names_other_cluster(member: &StoredMember, current: &EtcdOptions, next: &Etcd
             .any(|peer| peer.is_same_endpoint(address))
     };
 
-    // If this host is its cluster's only member, the new options must make the other hosts join it.
-    // Otherwise they describe a different cluster.
+    // A cluster with one member is preserved only if the new options make this host the founder,
+    // which the other hosts then join.
     if member.is_alone {
         let is_static_list = get(next, "ETCD_CLUSTER_SIZE")
             .or(get(next, "ETCD_INITIAL_CLUSTER"))
             .is_some();
-        // Hosts join the listed peer whose address sorts first.
+        // When a cluster forms, all hosts join the peer whose address sorts first. Check that this
+        // host is that peer.
         let founder = listed.iter().min_by_key(|address| address.to_string());
         let is_founder = founder.is_some_and(is_member) && (is_static_list || listed.len() == 1);
         return !is_founder;
     }
 
-    // If the cluster options are unchanged, assume that they still refer to this member's cluster.
-    // Comparing them with the stored member addresses could wrongly suggest another cluster,
-    // because the options may use a discovery token or a different DNS name.
+    // Assume that unchanged options still refer to this member's cluster. Comparing addresses is
+    // not enough, because the options might use a discovery token or another DNS name for a member.
     let is_unchanged = CLUSTER_OPTIONS
         .iter()
         .all(|name| get(current, name) == get(next, name));

@@ -47,8 +47,8 @@ pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Resul
         return Err(Refusal::NoOptions);
     }
 
-    // Refuse invalid etcd options now, instead of letting the daemon fail on them as it would at
-    // boot. An operator runs `--join` by hand, and will see the error.
+    // Refuse invalid etcd options now, because the operator who runs `--join` is there to see the
+    // error. At boot, rejecting them is left to the daemon.
     let findings = report.findings();
     if findings
         .iter()

@@ -1,4 +1,5 @@
-//! Plans the changes to etcd's systemd credentials.
+//! Plans which systemd credential files of `etcd.service` to write or remove, such as the peer
+//! secret and the join token.
 
 use std::collections::BTreeMap;
 
@@ -135,8 +136,8 @@ fn find_removal_position(document: &Document, name: &str) -> Option<Position> {
     let values = &document.etcd.values;
     let proxy = values.get("ETCD_PROXY");
     let is_worker = proxy.is_some_and(|mode| matches!(parse_mode(&mode.value), Ok(Some(_))));
-    // Never remove a member's peer secret, so that an operator can delete it from the user-data
-    // after the first boot.
+    // Keep a member's peer secret on the host even if the document omits it. This lets an operator
+    // take the secret out of the user-data after the first boot.
     let is_dropped = document.etcd.is_set
         && !document.credentials.contains_key(name)
         && (name != PEER_SECRET || is_worker);

@@ -64,9 +64,11 @@ impl Plan {
                 // Do not restart the hooks, because only the header comment differs.
                 Some(current) if current == new => file.notify = Notify::Nothing,
                 Some(current) if written.is_some_and(|written| written == current) => {}
-                // The file was edited on this host. Keep the edit if the cloud-config's version is
-                // unchanged. For a `write_files` entry without a record, assume that it is
-                // unchanged.
+                // The file was edited on this host. Keep the edit if the cloud-config still
+                // specifies the same content as in the last run.
+                //
+                // If the last run's content is unknown, keep the edit only for a file from
+                // `write_files`.
                 Some(_)
                     if written.map_or(is_listed, |written| is_same(written, new, addresses)) =>
                 {

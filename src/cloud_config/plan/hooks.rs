@@ -25,8 +25,8 @@ impl Plan {
         // leaves no generated file unrecorded.
         let mut before = [hooks.write.as_slice(), &hooks.remove].concat();
         for hook in &mut before {
-            // Keep the old content on record for now. After an interruption, the next run would
-            // otherwise mistake the old file for a local edit.
+            // Keep the hook's old content in the record until its file is rewritten. Otherwise, if
+            // this run is interrupted, the next run would mistake the old file for a local edit.
             if let Some(content) = recorded.get(&hook.name) {
                 hook.content.clone_from(content);
             }
@@ -45,7 +45,8 @@ impl Plan {
             self.steps.push(Step::Remove { path, notify });
         }
 
-        // Bring the record up to date only after the files have changed.
+        // Finalize `HOOK_RECORD`, the list of generated hooks, only after their files are written
+        // or removed. An interrupted run then leaves no generated file unlisted.
         if !hooks.write.is_empty() {
             if before != hooks.write {
                 self.write_record(&hooks.write);

@@ -52,10 +52,11 @@ pub struct Remaining {
     /// The commands in the order in which to run them: units are enabled and systemd is reloaded
     /// before any unit is started or stopped.
     pub commands: Vec<Command>,
-    /// The systemctl commands issued since boot, so that a later run need not repeat them.
+    /// The unit commands, such as `start`, that the plan asks for. They are recorded so that a
+    /// later run in the same boot need not repeat them.
     ///
-    /// Each entry is `((verb, unit), index)`. The index points into `commands`, and is `None` if an
-    /// earlier run issued the command.
+    /// Each entry is `((verb, unit), index)`. The index points into `commands`, or is `None` if an
+    /// earlier run already issued the command.
     pub queued: Vec<((String, String), Option<usize>)>,
 }
 

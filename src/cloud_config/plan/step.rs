@@ -35,7 +35,7 @@ impl Command {
 pub struct File {
     /// The absolute path on the host, without any `--root` directory prepended.
     pub path: String,
-    /// The complete new content, already decoded.
+    /// The bytes to write. Any base64 or gzip `encoding` has already been decoded.
     pub content: Vec<u8>,
     /// The Unix permission bits, such as `0o644`.
     pub mode: u32,
@@ -48,7 +48,7 @@ pub struct File {
 /// The unit or daemon affected by a change of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notify {
-    /// Nothing has to be reloaded or restarted when the file changes.
+    /// The file needs no reload or restart. An example is `/etc/hosts`.
     Nothing,
     /// The file is a unit file or drop-in of the named unit, so systemd needs a `daemon-reload`.
     UnitFile(String),
@@ -71,7 +71,7 @@ pub enum Step {
     Write(File),
     /// Remove a file if it exists.
     Remove {
-        /// The absolute path of the file to remove.
+        /// The file's absolute path. If it names a symbolic link, only the link is removed.
         path: String,
         /// The unit or daemon to reload or restart if the file existed.
         notify: Notify,
@@ -109,7 +109,7 @@ impl Step {
 /// A unit to start, stop or restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// The unit name to pass to systemctl.
+    /// The unit's name including its suffix, such as `etcd.service`.
     pub unit: String,
     /// The unit's `command` from the cloud-config, such as `start`. With `None`, the unit is
     /// restarted only if it is running and its files changed.

@@ -28,8 +28,9 @@ pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     let user_data = cloud_init::load(root);
     let record = std::fs::read_to_string(root.join(DOCUMENT_RECORD.trim_start_matches('/')));
     let is_copy = record.is_ok_and(|digest| digest == to_digest(&String::from_utf8_lossy(&bytes)));
-    // Prefer the user-data, because the copy could be stale, or incomplete after a typo. Keep using
-    // the copy if an operator has cleared the user-data.
+    // If the credential is only a copy of earlier user-data, prefer the current user-data. The copy
+    // could be stale or incomplete. Keep using the credential if an operator has cleared the
+    // user-data.
     if is_copy && user_data.as_ref().is_ok_and(has_one_document) {
         return user_data;
     }
@@ -68,7 +69,9 @@ fn has_one_document(user_data: &Loaded) -> bool {
     }
 
     let text = String::from_utf8_lossy(bytes);
-    // Look for a top-level `coreos` section, or for signs of a malformed `write_files` entry for
-    // `DOCUMENT`. The malformed entry counts, so that the parser gets to report the mistake.
+    // Look for a top-level `coreos` section.
+    //
+    // Also return true if the text has both the path `DOCUMENT` and a nested `coreos` section. That
+    // suggests a malformed `write_files` entry, which the parser should see and report.
     text.contains("\ncoreos:") || text.contains(DOCUMENT) && embedded::has_section(bytes)
 }

@@ -1,4 +1,5 @@
-//! The errors that can occur while reading or downloading a cloud-config.
+//! Errors in loading a cloud-config, such as an unreadable file, an invalid URL or a failed
+//! download.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,7 +17,8 @@ pub enum SourceError {
     Read {
         /// The local file that was being read, or `-` for standard input.
         path: PathBuf,
-        /// The cause, such as a denied permission.
+        /// The cause, such as a denied permission, or cloud-init having dropped the `write_files`
+        /// item that contains the document.
         error: io::Error,
     },
     /// A config drive's metadata or cloud-init's instance data cannot be parsed.
@@ -76,7 +78,8 @@ pub enum SourceError {
     Status {
         /// The document's full URL, as the user gave it.
         url: String,
-        /// The HTTP status code, such as 404.
+        /// The HTTP status code. A 4xx code other than 408 or 429 ends the download without a
+        /// retry.
         status: u16,
     },
     /// The download kept failing with transient errors, such as HTTP status 503, until the retry

@@ -25,8 +25,8 @@ pub(crate) enum ClusterChange {
     /// - A dead member has the same name. It is replaced in the same log entry.
     /// - The requester is already a member. Only its name and addresses are updated.
     Join(JoinRequest),
-    /// Admit a host like [`Self::Join`], using a join permit: a reservation of the given member id
-    /// for the host's peer URL.
+    /// Admit a host like `Join`, but require a join permit. The permit is a record that reserves
+    /// the given member id for the host's peer URL.
     JoinByPermit(JoinRequest, MemberId),
     /// Check whether the member may join, without changing anything.
     MayJoin(JoinRequest),
@@ -80,8 +80,9 @@ pub(super) enum Plan {
     ChangePermits(PermitChange, Vec<Step>),
     /// Transfer leadership: the leader itself is to be removed.
     TransferLeadership,
-    /// Postpone the change until certain members, such as a learner that is to be promoted, have
-    /// either responded to the leader or timed out.
+    /// Postpone the change until the members that it depends on have responded to the leader or
+    /// timed out. Adding a member depends on the voters, and promoting a learner depends on that
+    /// learner.
     AwaitResponses,
 }
 
@@ -207,7 +208,8 @@ fn plan_caught_up(id: MemberId, store: &Store, configuration: &Configuration) ->
     let steps = vec![Step::AddVoter(id.get())];
     match (store.permit(id), store.stays_learner(id)) {
         _ if !configuration.learners.contains(&id.get()) => Plan::Nothing,
-        // `Hold` ends the join permit without promoting the learner.
+        // Keep the member as a learner. It has finished joining, so remove the permit that allowed
+        // it to join.
         (Some(_), true) => Plan::ChangePermits(PermitChange::Hold(id), Vec::new()),
         (None, true) => Plan::Nothing,
         (None, false) if !store.is_forming() => Plan::Propose(Command::Tick, steps),

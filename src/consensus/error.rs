@@ -4,7 +4,8 @@ use std::io;
 
 use crate::wal::StorageError;
 
-/// A failure to create the Raft node, or to start the thread that writes the WAL.
+/// A failure to initialize Raft or to spawn the WAL thread. Failures after startup are reported as
+/// `DriverError`.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The raft crate refused the settings or the recovered state.

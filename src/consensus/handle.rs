@@ -90,8 +90,9 @@ impl Handle {
     /// Submits an encoded v3 command at once, even if the returned future is never polled. Fails in
     /// the same cases as [`Handle::write_v2`].
     ///
-    /// A command that times out may still be applied. Pass `overdue` to learn its result, for
-    /// example to undo it. The timeout then goes to that channel, and the future keeps waiting.
+    /// A command can still be applied after it has timed out. To learn of such a late write, pass
+    /// `overdue`. The timeout error then goes to that channel, and the future keeps waiting for the
+    /// result.
     pub(crate) fn write_v3(
         &self,
         command: Bytes,
@@ -153,7 +154,8 @@ impl Handle {
         submit(&self.inputs, DriverRequest::TransferLeadership(member));
     }
 
-    /// Writes a snapshot that replaces the applied log entries. Returns whether the snapshot could be written.
+    /// Writes a snapshot of the applied state, so that the log can be compacted. Returns whether
+    /// the write succeeded.
     ///
     /// # Errors
     ///
@@ -218,7 +220,10 @@ impl Handle {
     }
 
     /// Searches the event history on the caller's thread, so that a long scan does not block the
-    /// Raft event loop. Returns `None` if the scan is short enough to leave to that loop.
+    /// Raft event loop.
+    ///
+    /// Returns `None` without searching if the scan would be short. The caller then passes the
+    /// request to the event loop.
     fn search_history(
         &self,
         interest: &Interest,

@@ -96,7 +96,7 @@ pub(crate) enum DriverRequest {
     /// Transfer leadership to the given member. If this member leads, the target may be any
     /// reachable voter. If it is a follower, the target must be this member itself.
     TransferLeadership(MemberId),
-    /// Change the membership. Only the leader accepts it.
+    /// Change the cluster's membership. Only the leader accepts this request.
     Change {
         change: ClusterChange,
         /// The channel for the response, which is sent once this member has applied the change.
@@ -113,15 +113,16 @@ pub(crate) struct Write {
     /// until the response is sent.
     #[expect(dead_code, reason = "it is only held")]
     pub(super) permit: OwnedSemaphorePermit,
-    /// An optional channel that is notified if the write times out but may still be applied. The
-    /// write then stays pending, and `responder` gets its result later. Without this channel, a
-    /// write is abandoned when it times out.
+    /// A channel that is notified if the write times out but could still be applied. The write then
+    /// stays pending, and `responder` gets the result later.
+    ///
+    /// If `None`, the write is abandoned when it times out.
     pub(super) overdue: Option<mpsc::Sender<Refused>>,
 }
 
 impl Write {
-    /// Creates a write whose result is discarded if it arrives after the timeout. Set `overdue` to
-    /// keep waiting for a late result.
+    /// Creates a write that fails if it is not applied in time. To keep waiting for a late result
+    /// instead, set the `overdue` field afterwards.
     pub(crate) fn new(command: Bytes, responder: Responder, permit: OwnedSemaphorePermit) -> Self {
         Self {
             command,

@@ -9,7 +9,7 @@ use crate::wal::{Entry, EntryKind, SnapshotMeta};
 /// A message from one member to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
-    /// The member that sent the message, to which any response goes.
+    /// The sender. The leader refuses forwarded commands whose ids name any other member.
     pub from: MemberId,
     /// The destination member. The message is dropped if this id is not a current member.
     pub to: MemberId,
@@ -107,15 +107,15 @@ pub struct RaftMessage {
     pub commit_term: u64,
     /// In a response: whether the request is rejected.
     ///
-    /// In a heartbeat: whether the leader is refusing reads and writes for lack of a majority. This
-    /// can happen even though Raft has a quorum, because the leader also counts initial voters that
-    /// have not joined yet.
+    /// In a heartbeat: whether the leader refuses reads and writes because it cannot reach a
+    /// majority of all voters. Unlike Raft's own quorum, this count includes the initial voters
+    /// that have not joined yet.
     pub reject: bool,
     /// In a rejected append: the highest index at which the follower's log may match the leader's.
     pub reject_hint: u64,
     /// The minimum index of the snapshot that the sender requests, or 0 if it requests none.
     pub request_snapshot: u64,
-    /// Opaque bytes that match a response to its request.
+    /// Opaque data for the raft crate, such as a request ID that the response echoes.
     pub context: Bytes,
     /// The snapshot's index, term and Raft configuration. Set only for [`RaftKind::Snapshot`].
     pub snapshot: Option<SnapshotMeta>,

@@ -45,7 +45,8 @@ pub struct Metrics {
     pub longest_log_write: Longest,
     /// The total size of the entries written to the log, in bytes.
     pub log_written_bytes: Number,
-    /// The size of the write-ahead log on disk, in bytes.
+    /// The total size of the write-ahead log's segments, in bytes. Updated at startup and after
+    /// each write.
     pub log_bytes: Number,
     /// Time to encode and write a snapshot.
     pub snapshots: Histogram,
@@ -117,18 +118,19 @@ impl Metrics {
         self.unsynced_since.set(encode_time(since));
     }
 
-    /// Records whether the leader reaches too few voters to serve clients. Repeated calls during
-    /// one outage keep its start time.
+    /// Records whether the leader has stopped serving clients because it cannot reach a majority of
+    /// the voters. Repeated calls during an outage do not reset the outage's start time.
     pub(super) fn set_quorum_lost(&self, is_lost: bool, now: Duration) {
         let since = is_lost.then(|| self.quorum_lost_since().unwrap_or(now));
         self.quorum_lost_since.set(encode_time(since));
     }
 
-    /// Returns when the leader stopped serving clients for lack of a majority, or `None` if it has
-    /// not stopped.
+    /// Returns the time at which the leader stopped serving clients for lack of a majority, or
+    /// `None` if it has not stopped.
     ///
-    /// This happens only while some initial voters have not joined. For example, if two of five
-    /// have joined, Raft elects a leader, but serving clients would risk split brain.
+    /// This happens only while some initial voters have not joined, because Raft does not count
+    /// them. Suppose that three of five have joined, and one fails. Raft keeps its leader with two
+    /// votes of three, but serving clients with two of five would risk split brain.
     pub(crate) fn quorum_lost_since(&self) -> Option<Duration> {
         let nanos = self.quorum_lost_since.get().checked_sub(1);
         nanos.map(Duration::from_nanos)

@@ -53,7 +53,6 @@ impl ApplyTimer {
     }
 }
 
-/// The counts and durations of one member's v3 operations.
 #[derive(Debug, Default)]
 pub(crate) struct OperationCounts {
     ranges: Number,
@@ -68,8 +67,8 @@ pub(crate) struct OperationCounts {
 }
 
 impl OperationCounts {
-    /// Counts the ranges, puts and deletes in `result`. If there are several operations, also
-    /// counts one transaction.
+    /// Increments the counter for each range read, put and delete in `result`. A transaction is
+    /// counted only if it ran more than one such operation.
     pub(crate) fn count(&self, result: &OpResult) {
         if self.count_each(result) > 1 {
             self.transactions.add(1);

@@ -80,8 +80,7 @@ impl Response {
     }
 }
 
-/// The store index, Raft index and Raft term, as sent in the headers `X-Etcd-Index`, `X-Raft-Index`
-/// and `X-Raft-Term`.
+/// The counters that tell a client how recent a response or a backup is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
     /// The v2 store's change counter, sent as `X-Etcd-Index`.

@@ -11,8 +11,8 @@ pub(super) const HEARTBEAT_TICKS: u32 = 50;
 /// Maximum bytes of entries in one append to a peer, unless a single entry is larger.
 const APPEND_BYTES_MAX: u64 = 1 << 20;
 
-/// The limit on unacknowledged appends to a follower that is far behind. Followers that keep up get
-/// a higher limit.
+/// The limit on unacknowledged appends to a follower that is far behind. It is lower than for other
+/// followers, because these appends have the maximum size and could overflow the send queue.
 pub(super) const APPENDS_IN_FLIGHT_MIN: usize = 4;
 
 /// Number of bytes that may be proposed and uncommitted; beyond that, proposals wait.

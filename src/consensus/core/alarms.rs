@@ -40,7 +40,8 @@ struct Sent {
     changes: Vec<(Alarm, bool)>,
 }
 
-/// The state of a hash mismatch between this member's store and another member's.
+/// A tracker of how long this member's store hash has differed from another member's. A lasting
+/// mismatch raises the CORRUPT alarm.
 #[derive(Default)]
 struct Difference {
     since: Option<Duration>,
@@ -106,8 +107,8 @@ impl Core {
     /// Proposes alarm changes, unless the same changes are already in flight.
     fn send_changes(&mut self, changes: Vec<(Alarm, bool)>, now: Duration) {
         if changes.is_empty() {
-            // Forget the last proposal, so that an identical one is not skipped as a duplicate. One
-            // is needed if an operator clears an alarm whose cause persists.
+            // Forget the last proposal, so that the same alarm can be raised again without delay.
+            // An operator might clear an alarm while its cause persists.
             self.alarms.sent = None;
         }
         if changes.is_empty() || self.leader().is_none() {

@@ -197,7 +197,8 @@ impl Applier {
         self.subscriptions.remove(id);
     }
 
-    /// Sends an event to the next batch of waiting long-poll watches.
+    /// Sends an event to the next batch of long-poll watches. Delivery is split into batches so
+    /// that other requests can run in between.
     pub(crate) fn continue_delivery(&self, delivery: Delivery) {
         self.subscriptions.continue_delivery(delivery);
     }
@@ -382,8 +383,9 @@ impl Applier {
         batch_wakeups(Waiter::Request, || {
             self.responses.drain(..).for_each(Response::send);
         });
-        // A client may react to its response by starting a watch. That watch cannot be registered
-        // before the events are sent here, because registration runs on this same thread.
+        // Sending the events last is safe even if a client reacts to its response by starting a
+        // watch. Watches are registered on this thread, so the new watch starts after this call and
+        // cannot receive these events twice.
         self.subscriptions.deliver(self.events.drain(..));
     }
 }

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use crate::store::ClusterTime;
 
-/// The divisor that limits how fast a follower's clock is set back to match the leader's. A value
-/// of 1,000 allows 1 ms per elapsed second, which is well above the drift between two hardware
-/// clocks.
+/// The divisor that limits how fast a follower's clock is set back to match the leader's within a
+/// term. It allows 1 ms per elapsed second, well above the drift between two hardware clocks.
 const SETBACK_DIVISOR: u32 = 1_000;
 
 /// This member's estimate of the cluster clock: a past reading, plus the local monotonic time that

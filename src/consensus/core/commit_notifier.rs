@@ -17,7 +17,8 @@ const DELAY_MAX: Duration = Duration::from_millis(1);
 /// The leader's state for deciding when to tell each follower about a new commit index.
 #[derive(Default)]
 pub(super) struct CommitNotifier {
-    /// The notification state of each follower, by member id.
+    /// The commit index that each follower was sent, and the index that it is waiting for, by
+    /// member id.
     followers: BTreeMap<u64, SentCommit>,
     /// The deadline for sending the latest commit index to the followers that do not have it yet.
     due: Option<Duration>,

@@ -163,13 +163,12 @@ impl Core {
         self.disk.is_commit_due || self.is_disk_full() && self.snapshots.has_note()
     }
 
-    /// Returns a WAL write that has no entries, and only records the commit index and any newly
-    /// saved snapshot. Recording a snapshot allows the log to be compacted.
+    /// Returns a WAL write that saves only the commit index and a record of any new snapshot, or
+    /// `None` if no such write is due.
     ///
-    /// Returns `None` unless one of these conditions holds:
-    ///
-    /// - The WAL is idle, and has yet to record the latest commit index or snapshot.
-    /// - The disk is full, and the WAL has yet to record the latest snapshot.
+    /// Both are normally saved along with new entries, so this write waits until the WAL is idle.
+    /// On a full disk, a new snapshot is recorded without waiting, because that allows the log to
+    /// be compacted.
     pub(super) fn write_commit(&mut self, now: Duration) -> Option<WalWrite> {
         if !self.is_commit_due() {
             return None;

@@ -30,9 +30,12 @@ impl Core {
             let unapplied = self.find_unapplied(from);
             last = last.max(unapplied.last().copied());
             self.applier.with_store(|store| {
-                // Below cluster version 4, keep retries of applied commands. A follower on an older
-                // release answers its client only when it sees the command in the log. If it caught
-                // up through a snapshot, it missed the original entry and needs the retry.
+                // Below cluster version 4, keep a duplicate even if the original was already
+                // applied.
+                //
+                // A follower on an older release answers its client only when it sees the command
+                // in the log. It needs the duplicate if it caught up through a snapshot, and so
+                // never saw the original.
                 let is_applied =
                     |id| store.version() >= ClusterVersion::V4 && store.has_applied(id);
                 commands.retain(|command| {

@@ -94,8 +94,8 @@ impl Core {
         }
     }
 
-    /// Returns whether to pass a vote request to the raft crate. A request is dropped only to
-    /// prevent a split vote.
+    /// Returns whether to pass a vote request to the raft crate. Returns false only if the request
+    /// could cause a split vote.
     pub(super) fn may_see_vote_request(&mut self, from: MemberId, message: &RaftMessage) -> bool {
         let local_last = self.last_entry();
         let raft = &mut self.raft.raft;
@@ -110,13 +110,15 @@ impl Core {
             return true;
         }
 
-        // If this member won a tie, drop the request, but only for half an election timeout. The
-        // sender can then still be elected if this member's campaign stalls.
+        // If this member won the tie, ignore the vote request, but only for the first half of the
+        // election timeout. The sender can thus still be elected if this member's campaign stalls.
         !is_tie || raft.election_elapsed > self.settings.election_ticks / 2
     }
 
-    /// Returns the next time at which the core has work apart from its regular tick. That work is
-    /// an election, a delayed batch of entries, a read-index query or a commit notification.
+    /// Returns the time at which the next scheduled action is due, not counting the regular tick.
+    ///
+    /// The action is to start an election, or to send delayed entries, a read-index query or a
+    /// commit notification.
     pub fn due_at(&self) -> Option<Duration> {
         let due = [
             self.campaigns_at(),

@@ -11,16 +11,17 @@ use super::Core;
 use crate::store::mvcc::{Keyspace, Revision};
 use crate::store::{ClusterTime, Store};
 
-/// The divisor that gives the smallest v3 history worth compacting for space: 1/64 of the quota,
-/// capped at half of `LAG_BYTES`. Without a minimum, a nearly full store would be compacted after
-/// every write.
+/// The fraction of the quota (1/64) that old v3 key versions must exceed before they are compacted
+/// to free space. Without this threshold, a nearly full store would be compacted after every write.
+///
+/// For large quotas, the threshold is capped at half of `LAG_BYTES`.
 const QUOTA_SHARE_MIN: u64 = 64;
 
-/// The maximum bytes of old key versions that do not count towards the quota. This allowance lets
-/// writes continue near the quota until automatic compaction frees those versions.
+/// The number of bytes of v3 history that are exempt from the quota. The exemption lets a nearly
+/// full store accept writes while it waits for automatic compaction.
 ///
-/// The allowance is limited because the versions may not be freed soon: a retention setting on the
-/// leader turns the default compaction off.
+/// The exemption is capped, because the leader could be configured to retain the history instead of
+/// compacting it.
 const LAG_BYTES: usize = 64 << 20;
 
 /// The size of the v3 history above which compaction is urgent, if the store is also near its
@@ -104,7 +105,8 @@ impl Core {
     /// Returns the store size to compare with the quota. Excludes up to [`LAG_BYTES`] of old v3 key
     /// versions, if automatic compaction might be about to free them.
     pub(super) fn count_quota_bytes(&self, store: &Store) -> u64 {
-        // A history retention on the leader turns that compaction off, so count the full size.
+        // Count the full size if this member is the leader and the operator has configured how much
+        // v3 history to retain. That setting disables the default compaction by age and quota.
         let is_kept = self.keeps_history && self.leads();
         let allowance = if is_kept { 0 } else { LAG_BYTES };
         (store.size().bytes - store.keyspace().past_bytes().min(allowance)) as u64

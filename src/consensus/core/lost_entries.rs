@@ -33,8 +33,10 @@ const REPORT_EVERY: Duration = Duration::from_secs(60);
 /// tracks what the peers have reported as committed.
 #[derive(Default)]
 pub(super) struct KnownEntries {
-    /// The term and index of the last entry known to be committed. The term can be too low if this
-    /// member has lost that entry.
+    /// The term and index of the last entry known to be committed.
+    ///
+    /// A heartbeat gives only the entry's index. In that case, the term of this member's last log
+    /// entry is stored as a lower bound.
     committed: (u64, u64),
     /// The time until which this member does not vote, after it found a torn WAL record at startup
     /// (see `ABSTENTION_TIMEOUTS`).
@@ -60,8 +62,8 @@ impl Core {
     /// Returns whether this member's Raft log has all entries that are known to be committed, which
     /// is required to start an election.
     pub(super) fn is_log_whole(&self) -> bool {
-        // After a torn WAL record at startup, entries could be missing unnoticed. `abstains` gives
-        // the peers time to report their commit index.
+        // If the WAL ended in a partly written record at startup, committed entries could be lost.
+        // In that case, return false until the peers have had time to report their commit index.
         self.last_entry() >= self.known_entries.committed && !self.abstains()
     }
 
@@ -137,8 +139,8 @@ impl Core {
     /// Asks the leader to resend entries if `heartbeat` shows that this member has lost some.
     fn report_lost_entries(&mut self, from: MemberId, heartbeat: &mut RaftMessage) {
         let (last_term, last) = self.last_entry();
-        // The leader caps this index at what this member has acknowledged, so a shorter log means
-        // that entries were lost.
+        // A heartbeat's commit index never exceeds what this member has acknowledged. If the local
+        // log ends before that index, entries were lost.
         let acknowledged = heartbeat.commit;
         if heartbeat.term < self.term() || acknowledged <= last {
             return;

@@ -26,8 +26,8 @@ const REMOVAL_CHECK_EVERY: Duration = Duration::from_secs(1);
 /// Number of election timeouts for which a leader tries to transfer leadership when its own removal is requested.
 const SUCCESSION_TIMEOUTS: u32 = 10;
 
-/// The number of election timeouts for which a member waits for a leader before it stops as a
-/// suspected clone (see `Core::is_copy`).
+/// The number of election timeouts without a leader after which this member believes a report that
+/// another process uses its ID. The member then stops (see `Core::is_copy`).
 const COPY_TIMEOUTS: u32 = 5;
 
 /// The timestamps that this member uses to decide whether the other members are alive.
@@ -107,7 +107,6 @@ impl PeerActivity {
         self.transfers_since = None;
     }
 
-    /// Records the time of a tick.
     fn tick(&mut self, now: Duration, gap_max: Duration) {
         // A long gap means that this process was paused, and could not hear its peers. Measure
         // their silence from now on, so that the pause does not make them look dead.
@@ -192,8 +191,8 @@ impl Core {
 
         let voters = self.applier.configuration().voters.len();
         // While the cluster is forming, promote nobody until a majority of the initial members can
-        // be voters. With only two voters out of five, for example, one failure would lose the
-        // quorum, and the other three could not join.
+        // be voters. For example, with only two of five as voters, one failure would lose the
+        // quorum that is needed to add the other three.
         let is_early = self.applier.with_store(|store| {
             let ready = store.missing_voters().filter(|id| due.contains(id)).count();
             let expected = voters + store.missing_voters().count();
@@ -440,8 +439,8 @@ impl Core {
     ///
     /// Trusts the report only if `by` is a voter and this member has had no leader for a while.
     pub fn is_copy(&self, by: MemberId, now: Duration) -> bool {
-        // Check `raft_status.leader` too, because it can lag behind `self.leader()`. Until it
-        // catches up, `led_since` does not show when the leader was lost.
+        // Also check `raft_status.leader`, which can lag behind `self.leader()`. Until that field
+        // is cleared, `led_since` does not hold the time at which the leader was lost.
         let has_leader = self.leader().or(self.raft_status.leader).is_some();
         let leaderless = now.saturating_sub(self.raft_status.led_since);
         !has_leader

@@ -20,10 +20,11 @@ use crate::cluster::quorum::majority;
 use crate::consensus::message::{Forwarded, RaftMessage};
 use crate::store::Store;
 
-/// The leader's state for preventing split brain while some initial voters have not joined.
+/// The leader's state for preventing split brain while some of the configured initial voters have
+/// not joined.
 ///
-/// Those voters could be serving as a second cluster. The leader therefore needs a majority of all
-/// voters, joined or not.
+/// The missing voters could have formed a separate cluster. The leader therefore serves requests
+/// only with a majority of all voters, joined or not.
 #[derive(Default)]
 pub(super) struct FullQuorum {
     /// Whether the leader must stop serving reads and writes because it cannot reach a majority of
@@ -42,8 +43,8 @@ pub(super) struct FullQuorum {
 }
 
 impl Core {
-    /// Returns the size of a majority of all voters, joined or not. Returns `None` if Raft's own
-    /// quorum is just as large.
+    /// Returns how many voters form a majority when the initial voters that have not joined yet are
+    /// counted too. Returns `None` if that number equals Raft's own quorum.
     ///
     /// For example, if 3 of 5 initial voters have joined, Raft needs 2 and this returns 3.
     pub(super) fn full_quorum_size(&self) -> Option<usize> {
@@ -52,8 +53,8 @@ impl Core {
         Some(majority(voters + missing)).filter(|size| *size > majority(voters))
     }
 
-    /// Returns whether a majority of all voters seems reachable. Initial voters that have not
-    /// joined yet count as unreachable.
+    /// Returns whether a majority of all voters is reachable, as far as this member knows. Initial
+    /// voters that have not joined yet count as unreachable.
     pub(super) fn may_reach_full_quorum(&self) -> bool {
         let voters = self.applier.configuration().voters.len();
         !self.full_quorum.is_lost && self.full_quorum_size().is_none_or(|size| size <= voters)
@@ -61,8 +62,9 @@ impl Core {
 
     /// Returns whether this leader is allowed to expire keys and leases.
     pub(super) fn may_expire(&self, now: Duration) -> bool {
-        // Require recent contact with a majority of all voters, joined or not. The voters that have
-        // not joined could otherwise be serving as a second cluster.
+        // Require recent responses from a majority of all voters, including the initial voters that
+        // have not joined yet. This prevents split brain if those voters have formed a separate
+        // cluster.
         let has_responded = |size| {
             let liveness = self.liveness(now);
             let limit = liveness.led_for.min(liveness.silence_max);
@@ -113,8 +115,11 @@ impl Core {
         }
     }
 
-    /// Delays the writes in `batch` until a read-index query shows that a majority of all voters
-    /// follows this leader. Unlike Raft's quorum, this counts the voters that have not joined yet.
+    /// Delays the writes in `batch` until a majority of all voters confirms this leader in a
+    /// read-index query.
+    ///
+    /// The total includes the cluster's initial voters that have not joined yet, because they could
+    /// be running as a second cluster.
     pub(super) fn hold_writes(&mut self, batch: Vec<Forwarded>) {
         if !self.may_reach_full_quorum() {
             return self.writes.mark_unsent(batch.iter().map(|write| write.id));
@@ -137,8 +142,10 @@ impl Core {
         self.queue_commands(released, now);
     }
 
-    /// Counts a heartbeat response towards a pending read, if that read needs more responses than
-    /// Raft's own quorum. This happens only while some initial voters have not joined.
+    /// Counts a heartbeat response towards the quorum for a pending read.
+    ///
+    /// The read needs a majority of all voters, including the initial voters that have not joined
+    /// yet. Does nothing if Raft's own quorum is already that large.
     pub(super) fn count_response(&mut self, from: MemberId, response: &mut RaftMessage) {
         let Some(size) = self.full_quorum_size() else {
             return;

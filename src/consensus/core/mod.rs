@@ -84,8 +84,9 @@ pub struct Core {
     hard_state: HardState,
     /// The entries queued for the leader's next proposal batch.
     proposals: Vec<(Option<CommandId>, eraftpb::Entry)>,
-    /// The highest command sequence number that each follower has forwarded in this term. A command
-    /// that does not exceed it could be a duplicate, so the leader looks for it in the log.
+    /// The highest sequence number among the commands that each follower has forwarded in this
+    /// term. If a command arrives with the same or a lower number, the leader searches its log for
+    /// a duplicate.
     last_forwarded: BTreeMap<MemberId, u64>,
     pipeline: pipeline::Pipeline,
     /// The leader's record of which commit index it has sent to each follower.
@@ -98,16 +99,21 @@ pub struct Core {
     /// The snapshot being installed, as (number of its Raft `Ready` batch, its Raft index). The
     /// snapshot counts as applied once that batch is on disk.
     installing: Option<(u64, u64)>,
-    /// The timestamp of the leader's latest expiry or clock entry, until that entry is applied. It
-    /// keeps the leader from proposing the same key expiries twice.
+    /// The timestamp of the latest log entry that this leader proposed to expire v2 keys or update
+    /// the cluster's clock. `None` once that entry is applied.
+    ///
+    /// The leader skips TTL deadlines up to this time, so that it does not propose the same expiry
+    /// twice.
     clock_proposed: Option<ClusterTime>,
     /// The timestamp of the latest in-flight Raft entry that compacts the v3 history or expires
     /// leases. It is cleared once that entry is applied. Until then, `propose_maintenance` proposes
     /// nothing more.
     maintenance_proposed: Option<ClusterTime>,
-    /// The v3 revision at which this leader last proposed to free compacted key versions. The more
-    /// writes have happened since, the more the next proposal frees. `None` while no maintenance is
-    /// due.
+    /// The v3 revision at which this leader last proposed to free compacted key versions, or `None`
+    /// while no maintenance is due.
+    ///
+    /// Used to count the writes since then, so that the next proposal frees enough versions to keep
+    /// up.
     maintained_revision: Option<Revision>,
     /// Whether the operator has configured an auto-compaction retention. If so, the core skips its
     /// default compaction of old v3 versions.
@@ -131,7 +137,8 @@ pub struct Core {
     removal_reports: BTreeSet<MemberId>,
     /// Whether a leader tried to overwrite a log entry that this member has already committed.
     has_conflict: bool,
-    /// The sender and defect of the last invalid message, so that repeats are not logged.
+    /// The sender of the last invalid message, and the reason why the message was rejected. Used to
+    /// avoid logging the same error twice in a row.
     last_refused: Option<(MemberId, InvalidMessage)>,
     raft_status: RaftStatus,
     metrics: Arc<Metrics>,
@@ -442,11 +449,11 @@ impl Core {
     /// Returns whether it is safe for this member to start an election. Check this before ticking
     /// the raft crate, because a tick can start one.
     fn may_campaign(&self) -> bool {
-        // A sole voter must have its log on disk first. Other candidates sync their log before they
-        // request votes, but a sole voter wins without requesting any.
+        // A sole voter must wait until its log is on disk. A candidate normally syncs its log
+        // before it sends vote requests, but a sole voter skips that step and wins at once.
         let alone = self.applier.configuration().voters == [self.settings.member.get()];
-        // During a snapshot's installation, the raft crate would read entries that are gone.
-        // `is_log_whole` rules out a member whose log could lack committed entries.
+        // Do not start an election while installing a snapshot, because the raft crate would read
+        // log entries that are gone. Also do not start one if the log could lack committed entries.
         self.installing.is_none()
             && (self.leads() || (!alone || self.is_log_on_disk()) && self.is_log_whole())
     }
@@ -546,7 +553,8 @@ impl Core {
         self.applier.publish(self.raft_status);
     }
 
-    /// Returns whether this member is the leader of its current term.
+    /// Returns whether this member considers itself the leader. It might not have heard of a newer
+    /// leader yet.
     pub fn leads(&self) -> bool {
         self.raft.raft.state == StateRole::Leader
     }

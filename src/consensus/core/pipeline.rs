@@ -13,14 +13,16 @@ const WINDOW_APPENDS: usize = 512;
 /// Maximum bytes of unacknowledged appends to a follower. The raft crate limits only their number.
 const WINDOW_BYTES: usize = 4 << 20;
 
-/// The batch size, in Raft entries, from which a busy leader briefly delays the next batch to
-/// collect more writes.
+/// The minimum number of Raft entries in a batch that counts as large. After a large batch, a busy
+/// leader briefly delays the next batch to collect more writes.
 const LINGER_ENTRIES: usize = 8;
 
-/// Time for which the next batch may wait for more entries, as a multiple of the commit latency.
+/// The multiplier for how long a batch waits for more entries. The timeout is the commit latency
+/// times this factor.
 const LINGER_FACTOR: u32 = 3;
 
-/// Lower bound on the timeout for a batch that is waiting for more entries.
+/// The shortest timeout for collecting more entries into a batch, however low the commit latency
+/// is. A batch that fills up is proposed before the timeout.
 const LINGER_MIN: Duration = Duration::from_millis(2);
 /// Upper bound on the time for which a batch may wait for more entries.
 const LINGER_MAX: Duration = Duration::from_millis(15);
@@ -28,8 +30,8 @@ const LINGER_MAX: Duration = Duration::from_millis(15);
 /// The batches of log entries that this leader has recently proposed.
 #[derive(Default)]
 pub(super) struct Pipeline {
-    /// The most recent batches, oldest first. `window` uses them to tell whether a follower is
-    /// keeping up.
+    /// The most recent batches, oldest first. A follower counts as lagging if it lacks entries from
+    /// before these batches.
     ///
     /// Old batches are dropped to stay within `WINDOW_APPENDS` and `WINDOW_BYTES`, but the newest
     /// batch is always kept.
@@ -49,8 +51,8 @@ pub(super) struct Batch {
 }
 
 impl Pipeline {
-    /// Records a proposed batch. Forgets the oldest batches as needed to stay within `WINDOW_BYTES`
-    /// and `WINDOW_APPENDS`.
+    /// Adds `batch` to the list of recently proposed batches. Evicts the oldest batches if the list
+    /// would exceed `WINDOW_BYTES` or `WINDOW_APPENDS`.
     pub(super) fn push(&mut self, batch: Batch) {
         self.bytes += batch.bytes;
         while (self.bytes > WINDOW_BYTES || self.batches.len() >= WINDOW_APPENDS)
@@ -82,8 +84,11 @@ impl Pipeline {
             .is_some_and(|batch| batch.proposed_at > time)
     }
 
-    /// Returns the time until which to delay the `queued` entries for batching, or `None` to propose them now. `persisted` is
-    /// the last synced index of the leader's log.
+    /// Returns the time until which to delay new entries for batching, or `None` to propose them
+    /// now.
+    ///
+    /// `queued` is the number of waiting entries. `persisted` is the last index that the leader has
+    /// synced to disk.
     pub(super) fn holds_until(
         &self,
         queued: usize,
@@ -91,8 +96,8 @@ impl Pipeline {
         round_trip: RoundTrip,
     ) -> Option<Duration> {
         let last = self.batches.back()?;
-        // The clients of a large batch are likely to write again, so expect another batch of the
-        // same size.
+        // The clients that wrote a large batch are likely to write again. Expect more entries until
+        // the queue is as large as that batch.
         let expects_more = last.entries >= LINGER_ENTRIES && queued < last.entries;
 
         let hold = if last.last_index <= self.committed {
@@ -111,7 +116,7 @@ impl Pipeline {
     /// Returns how many appends may be in flight to a follower that has replicated the log up to
     /// index `matched`.
     ///
-    /// The limit is lower for a follower that is far behind. Each append to that follower has the
+    /// The limit is lower for a follower that is far behind. Its backlog fills every append to the
     /// maximum size, so a high limit would overflow the send queue.
     pub(super) fn window(&self, matched: u64) -> usize {
         let follows = |oldest: &Batch| matched + oldest.entries as u64 >= oldest.last_index;

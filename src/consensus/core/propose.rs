@@ -63,12 +63,13 @@ impl Core {
         }
     }
 
-    /// Queues commands for proposal, or holds them back to prevent split brain.
+    /// Queues commands to be proposed to Raft. While some initial voters have not joined, the
+    /// commands may have to wait, to prevent split brain.
     pub(super) fn propose_commands(&mut self, commands: Vec<Forwarded>, now: Duration) {
         if self.leads() && self.full_quorum_size().is_some() {
-            // Some initial voters have not joined yet, and Raft does not count them. With three of
-            // five joined, for example, Raft would commit on only two votes. Hold the commands
-            // until a majority of all voters has answered a heartbeat.
+            // Raft does not count the initial voters that have not joined yet. With three of five
+            // joined, for example, Raft would commit on only two votes. Hold the commands until a
+            // majority of the full cluster (three in this example) has answered a heartbeat.
             self.hold_writes(commands);
         } else {
             self.queue_commands(commands, now);
@@ -159,26 +160,28 @@ impl Core {
         }
     }
 
-    /// Sets the number of appends that may be in flight to each follower.
+    /// Recomputes each follower's limit on in-flight appends. A follower that is far behind gets a
+    /// lower limit.
     pub(super) fn resize_windows(&mut self) {
         for (_, progress) in self.raft.raft.mut_prs().iter_mut() {
             progress.ins.set_cap(self.pipeline.window(progress.matched));
         }
     }
 
-    /// Queues a log entry that advances the cluster's clock, if such an entry is due. TTLs and
-    /// leases are measured by that clock, so nothing is queued while there are none.
+    /// Queues a log entry that advances the cluster's clock, if one is due. The clock is used to
+    /// expire TTLs and leases, so a store without TTLs or leases needs no such entry.
     pub(super) fn propose_clock(&mut self, now: Duration) {
         if !self.has_log_space(0) {
             return;
         }
 
-        // Continue even if the previous clock entry is still in flight. Waiting for it would let a
-        // stalled disk on the leader delay later expiries.
+        // Propose new expiries without waiting for the previous clock entry to be applied.
+        // Otherwise a stalled disk on the leader could keep keys from expiring on time.
         let proposed = self.clock_proposed;
         let (has_deadlines, next, written, zero) = self.applier.with_store(|store| {
             let first = store.next_deadline();
-            // Skip the TTL deadlines up to the timestamp of the entry in flight.
+            // If a clock entry is in flight, ignore the TTL deadlines up to its timestamp, because
+            // that entry already covers them.
             let next = proposed.map_or(first, |stamp| store.next_deadline_after(stamp));
             let has_deadlines = first.is_some() || store.leases().count() > 0;
             (has_deadlines, next, store.clock(), store.wall_clock_zero())
@@ -235,9 +238,10 @@ impl Core {
         }
     }
 
-    /// Returns the wall time at which the cluster clock read zero, as a correction for `stored`.
+    /// Recomputes the wall time at which the cluster clock read zero. `stored` is the previously
+    /// recorded value.
     ///
-    /// Returns `None` if `stored` is accurate enough, or if the wall time is unknown.
+    /// Returns `None` if `stored` is still accurate enough, or if the current wall time is unknown.
     fn wall_clock_zero(
         &self,
         reading: ClusterTime,

@@ -39,7 +39,8 @@ impl Core {
         can_query.then_some(due)
     }
 
-    /// Refuses the reads that have timed out, and keeps the round-trip time up to date.
+    /// Refuses the reads that have timed out. While writes are arriving, also schedules a
+    /// measurement of the round-trip time to a quorum.
     pub(super) fn tick_reads(&mut self, now: Duration) {
         let reason = match (self.leader(), self.raft_status.disk) {
             (None, _) => Refused::NoLeader,

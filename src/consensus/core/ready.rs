@@ -54,8 +54,8 @@ impl Core {
     /// Sends the responses and watch events of the entries just applied, without waiting for the
     /// next [`Core::work`] to do so.
     ///
-    /// Dispatch Raft messages and WAL writes first. This call wakes the threads that serve clients,
-    /// which would compete with that work for the CPU.
+    /// Call this only after dispatching Raft messages and WAL writes. It wakes the threads that
+    /// serve clients, which would compete with that work for the CPU.
     pub fn deliver(&mut self) {
         self.applier.deliver();
     }
@@ -224,7 +224,9 @@ impl Core {
     }
 
     /// Splits messages into those to send at once, and those to send after the `Ready` is on disk.
-    /// `free` holds a leader's messages, and `persisted` those of a non-leader.
+    ///
+    /// The raft crate supplies the messages in `free` if this member is the leader, and in
+    /// `persisted` otherwise.
     fn split_messages(
         &mut self,
         (free, persisted): (Vec<eraftpb::Message>, Vec<eraftpb::Message>),

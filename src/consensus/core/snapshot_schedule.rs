@@ -15,13 +15,14 @@ use crate::wal::SnapshotMeta;
 /// after a snapshot.
 const LOG_BYTES_MAX: u64 = 64 << 20;
 
-/// How many times larger than the last snapshot the Raft log normally grows before the next
-/// periodic snapshot. A higher factor means fewer snapshots, but more log to replay at a restart.
+/// The log size that a periodic snapshot normally waits for, as a multiple of the last snapshot's
+/// size. A higher factor means fewer snapshots, but more log to replay at a restart.
 const LOG_SIZE_FACTOR: u64 = 4;
 
-/// A snapshot is due once the overwritten or deleted data on disk reaches both
-/// `store size / OBSOLETE_DIVISOR` and [`LOG_BYTES_MAX`]. This saves a restart from loading that
-/// data.
+/// The limit for overwritten or deleted data on disk, as a fraction of the store's size: 5 means
+/// one fifth. The limit is never below [`LOG_BYTES_MAX`].
+///
+/// Reaching the limit triggers a snapshot, so that a restart does not have to load that data.
 const OBSOLETE_DIVISOR: u64 = 5;
 
 /// Minimum number of bytes by which the store must shrink to trigger a snapshot. The store must also have halved in size.
@@ -67,9 +68,9 @@ pub(crate) struct SnapshotSchedule {
     started: Duration,
     /// The number of consecutive failed snapshots.
     failures: u32,
-    /// Whether the last snapshot was started to serve a follower, free disk space or replace a
-    /// damaged file. If such snapshots keep failing, a leader transfers leadership, so that another
-    /// member can serve lagging followers.
+    /// Whether the last snapshot was needed rather than routine: to catch up a follower, free disk
+    /// space or replace a damaged file. A leader that repeatedly fails to write a needed snapshot
+    /// transfers leadership, so that another member can serve lagging followers.
     is_needed: bool,
     /// Whether to take a snapshot even if the last one is recent. Set when a follower needs a
     /// snapshot, or to free disk space.
@@ -155,7 +156,8 @@ impl SnapshotSchedule {
     /// Requests a snapshot to free space on a full disk. A snapshot omits deleted keys, and lets
     /// the log be truncated. Requests that come too often are ignored.
     pub(crate) fn request_for_space(&mut self, index: u64, now: Duration) {
-        // Wait longer after each attempt, for as long as no new log entry is applied.
+        // Increase the delay after each attempt. Reset the delay once a new log entry has been
+        // applied.
         let repeated = self.for_space.filter(|last| last.index == index);
         let earlier = repeated.map_or(0, |last| last.count);
         let delay = DISK_FULL_BACKOFF.delay_after(earlier);
@@ -229,10 +231,11 @@ impl SnapshotSchedule {
     /// last snapshot.
     fn is_enough(&self, entries: u64) -> bool {
         let is_long = |every| entries >= every || self.log_bytes >= LOG_BYTES_MAX;
-        // Require a log that is large relative to the last snapshot, to keep the cost of snapshots
-        // proportional to the writes.
+        // Wait until the log is large relative to the last snapshot. This keeps the cost of
+        // snapshots proportional to the amount of data written.
         let share = self.last_bytes.saturating_mul(LOG_SIZE_FACTOR);
-        // Once the log has reached `LOG_BYTES_MAX`, it only needs to be as large as that snapshot.
+        // Cap the required log size at `LOG_BYTES_MAX`, or at the last snapshot's size if that is
+        // larger.
         let bytes = self.last_bytes.max(share.min(LOG_BYTES_MAX));
         let is_enough = |every| is_long(every) && self.log_bytes >= bytes || self.is_obsolete();
         entries > 0 && self.every.is_some_and(is_enough)

@@ -29,7 +29,7 @@ pub struct Work {
     pub write: Option<WalWrite>,
     /// A snapshot to encode and write on a background thread.
     pub snapshot: Option<SnapshotJob>,
-    /// The number of entries that were applied while this work was produced.
+    /// The number of log entries applied by the `Core::work` call that returned this value.
     pub applied: usize,
     /// The members with their current peer URLs. `None` if the list is unchanged.
     pub members: Option<Vec<Member>>,

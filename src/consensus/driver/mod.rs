@@ -405,7 +405,8 @@ fn take_batch(
 ) -> (Vec<DriverInput>, Duration) {
     let queued = std::iter::once(first).chain(std::iter::from_fn(|| inputs.try_recv().ok()));
     let batch = queued.take(BATCH_MAX).collect();
-    // Read the clock last. An earlier arrival time would make keys expire too soon, in two ways:
+    // Read the clock after collecting the batch, so that no input gets a timestamp from before its
+    // arrival. Such a timestamp would make keys expire too soon:
     //
     // - A write's TTL would start before the write arrived.
     // - A heartbeat would seem older than it is, so this member's cluster clock would run ahead of

@@ -5,7 +5,8 @@ use crate::consensus::message::Message;
 
 /// A non-blocking sender of messages to other members. It drops a message that cannot be queued, which Raft tolerates.
 pub trait Outbox: Send + 'static {
-    /// Queues a message without blocking. Drops the message if it cannot be queued.
+    /// Queues a message for the member `message.to`. The caller is not told if the message is
+    /// dropped.
     fn send(&mut self, message: Message);
 
     /// Sets the current members; messages to any other id are dropped.

@@ -11,8 +11,8 @@ use rustix::time::{
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// The minimum time between arming the timer and postponing it. Postponing costs a system call,
-/// while keeping the earlier deadline risks only a spurious wakeup.
+/// The minimum time before a newly armed timer is moved to a later deadline. Moving it costs a
+/// system call, while keeping the earlier deadline risks only a spurious wakeup.
 const POSTPONE_EVERY: Duration = Duration::from_millis(10);
 
 /// A timer for the Raft driver's next deadline, which changes with almost every input.

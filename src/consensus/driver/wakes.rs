@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// The base number of watchers to wake per event-loop iteration. Streams and long polls are counted
-/// separately.
+/// The number of watchers to wake for each millisecond that the last event-loop iteration took,
+/// counting at least one millisecond. Streams and long polls are counted separately.
 const SLICE: usize = 16;
 
 /// Maximum number of watchers to wake per event-loop iteration. The limit applies separately to
@@ -58,12 +58,13 @@ struct Collected {
     wakes: Arc<Wakes>,
 }
 
-/// Calls `send`, and defers the wakeups that it causes on other threads until it returns. `waiter`
-/// is the kind of task that `send` responds to. Calls must not be nested.
+/// Calls `send`, and delays waking tasks on other threads until `send` has returned. `waiter` sets
+/// the priority of those wakeups. Calls must not be nested.
 pub(crate) fn batch_wakeups(waiter: Waiter, send: impl FnOnce()) {
     BATCH.set(Some((waiter, Vec::new())));
     send();
-    // A thread that was woken any earlier would often preempt this one in the middle of `send`.
+    // Wake the other threads only after `send` has returned, because a woken thread often preempts
+    // the current one.
     for thread in BATCH.take().into_iter().flat_map(|(_, threads)| threads) {
         thread.first.notify_one();
     }

@@ -34,8 +34,8 @@ const SPACE_INTERVAL: Duration = Duration::from_millis(500);
 /// The idle time after which the WAL thread writes a witness record, which marks the earlier
 /// records as synced.
 ///
-/// The delay usually saves a sync. With the default heartbeat, the commit index is written within
-/// this time anyway, and that write includes a witness.
+/// Waiting usually avoids a separate sync for the witness. With default settings, an idle member
+/// writes its commit index within this time, and that write includes a witness.
 const WITNESS_DELAY: Duration = Duration::from_millis(300);
 
 /// The receiver for the result of the WAL thread's final write, after the driver has ended.

@@ -17,9 +17,9 @@ use crate::wal::Configuration;
 /// Maximum number of queued membership changes. Further changes are refused with [`Refusal::Busy`].
 const CHANGES_MAX: usize = 64;
 
-/// The longest that the leader waits for one damaged member to be replaced before it lets another
-/// one stop. Members stop one at a time, to protect the quorum. A replacement normally takes only
-/// seconds.
+/// The maximum time that the leader waits for one member's replacement before it allows the next
+/// replacement. A member must stop to be replaced, so overlapping replacements could cost the
+/// quorum. A replacement normally takes only seconds.
 const STOPPING_MAX: Duration = Duration::from_secs(20);
 
 pub(crate) type ChangeResponder = oneshot::Sender<Result<(), Refusal>>;
@@ -89,7 +89,7 @@ impl Changes {
             .iter()
             .map(|waiting| &waiting.change)
             .chain(self.proposed.iter().map(|proposed| &proposed.change));
-        // Drop a change that the leader initiated if the same change is already pending.
+        // Ignore a duplicate of a pending change, unless a caller is waiting for a response.
         if responder.is_none() && known.into_iter().any(|known| *known == change) {
             return;
         }
@@ -105,8 +105,8 @@ impl Changes {
         });
     }
 
-    /// Plans the next queued membership change. Responds at once to a change that is refused or
-    /// needs no log entry.
+    /// Returns the next action for the queued membership changes. If a change is refused or needs
+    /// no log entry, responds to its requester and moves on to the next change.
     pub(crate) fn next(
         &mut self,
         store: &Store,
@@ -230,8 +230,9 @@ impl Changes {
         });
     }
 
-    /// Reports the outcome of the proposed membership change once the log is applied up to its
-    /// index. `index` and `id` identify the entry that was just applied.
+    /// Handles the log entry that was just applied, identified by `index` and `id`. If `index` has
+    /// reached the position of the pending membership change, tells the requester whether the
+    /// change succeeded.
     pub(crate) fn set_applied(&mut self, index: u64, id: Option<CommandId>) {
         let Some(proposed) = self.proposed.take_if(|proposed| proposed.index <= index) else {
             return;
@@ -374,7 +375,8 @@ pub(crate) fn follow_membership(configuration: &mut Configuration, entry: Bytes)
     Some(())
 }
 
-/// Returns the timestamped command in the data of a membership entry, or `None` if the data is malformed.
+/// Extracts the store command from a Raft log entry that changes the membership. The result is
+/// still encoded, and includes the command's timestamp. Returns `None` if `entry` is malformed.
 pub fn command_of(entry: Bytes) -> Option<Bytes> {
     decode(entry).map(|(_, stamped)| stamped)
 }

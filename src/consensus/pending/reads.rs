@@ -91,7 +91,8 @@ impl PendingReads {
     /// Queues a read-index query from `follower`, to be answered the next time that a quorum
     /// confirms this leader.
     ///
-    /// To wait for that confirmation itself, the leader passes its own id as `follower`.
+    /// `Core::hold_writes` passes the leader's own id as `follower`, to learn when a quorum has
+    /// responded.
     pub(crate) fn add_query(&mut self, follower: MemberId, context: Bytes) {
         self.waiting_followers.insert(follower, context);
     }
@@ -150,10 +151,10 @@ impl PendingReads {
         Some(context)
     }
 
-    /// Records the commit `index` that was returned for the read-index query `context`. Returns the
-    /// followers' queries that can now be answered.
+    /// Records `index` as the response to this member's read-index query with the id `context`.
+    /// Returns the requests from followers that were waiting for this response.
     ///
-    /// Ignores the response if its query has timed out.
+    /// Ignores the response if the query has timed out.
     pub(crate) fn confirm(
         &mut self,
         context: &[u8],
@@ -166,8 +167,8 @@ impl PendingReads {
         if let Some(position) = self.in_flight.iter().position(has_response) {
             self.latency = now.saturating_sub(self.in_flight[position].at);
             self.round_trip.record(self.latency, now);
-            // Confirm the earlier queries too, because `index` is recent enough for their reads. It
-            // could be stale for a later query.
+            // Confirm this query and all earlier ones. Later queries must keep waiting, because
+            // `index` could be too old for their reads.
             for query in self.in_flight.drain(..=position) {
                 self.confirmed.push((index, query.reads));
                 followers.extend(query.followers);

@@ -13,7 +13,8 @@ use std::time::Duration;
 /// the previous window.
 const WINDOW: Duration = Duration::from_millis(500);
 
-/// The latency, in network round trips, above which disks or CPUs count as the bottleneck.
+/// The threshold for detecting overload. If a read or write takes longer than this many network
+/// round trips, disks or CPUs are assumed to be the bottleneck.
 const SATURATED_ROUND_TRIPS: u32 = 4;
 
 /// Maximum time for which new log entries or reads wait to be batched while the previous batch is

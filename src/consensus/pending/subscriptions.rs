@@ -182,8 +182,10 @@ impl Subscriptions {
     }
 }
 
-/// Searches the event history for matching events, starting at index `from`. If the watch needs
-/// further events, the result also has the index at which to continue.
+/// Searches the event history for matching events, starting at index `from`.
+///
+/// For a streaming watch, or if no event matched, the result also has the index at which to
+/// continue.
 pub(crate) fn search_history(
     store: &Store,
     position: Position,

@@ -79,8 +79,8 @@ impl LoadedKeys<'_> {
         session: &Session,
         report: &mut ChangeReport,
     ) -> Result<(PlannedChange, ChangedHooks), Exit> {
-        // Make this request first, because it retries during a leader election, and gives the
-        // clearest error if the cluster refuses the change.
+        // Compare the keys before making any other request. `compare` retries during a leader
+        // election, and gives the clearest error if the cluster refuses the change.
         let mut plan = self
             .compare(session)
             .await
@@ -88,7 +88,9 @@ impl LoadedKeys<'_> {
 
         let groups = HookGroups::fetch(session, self.wanted.api).await?;
         self.wanted.hook_prefixes = groups.list_trusted_prefixes(&self.wanted);
-        // If the file defines hooks, compare again, now that `hook_prefixes` is known.
+        // If the file defines hooks, compute the plan again. With `hook_prefixes` set, the plan can
+        // also rewrite unchanged hook definitions, to give them the authenticated author that hosts
+        // require.
         if !self.wanted.hook_prefixes.is_empty() {
             plan = self
                 .compare(session)

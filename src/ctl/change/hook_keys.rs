@@ -41,9 +41,9 @@ impl HookGroups {
         Ok(Self(groups))
     }
 
-    /// Lists the prefixes below which the keys file defines hooks. Omits a prefix if hosts would
-    /// not trust hooks that the current user writes there, for example because the user is not
-    /// authenticated.
+    /// Lists the prefixes below which the keys file defines hooks that hosts will trust. Hosts
+    /// trust a hook only if its author is authenticated, access control is on, and the cluster
+    /// version is at least 6.
     pub(super) fn list_trusted_prefixes(&self, wanted: &WantedKeys) -> Vec<String> {
         self.list_used(wanted)
             .filter(|group| group.trusts_caller)
@@ -115,7 +115,7 @@ impl HookGroups {
         Ok(changed)
     }
 
-    /// Lists the hook prefixes below which `wanted` defines at least one hook. Each item includes
+    /// Lists the key prefixes below which `wanted` contains a hook definition. Each item also names
     /// the hosts that load hooks from that prefix.
     fn list_used(&self, wanted: &WantedKeys) -> impl Iterator<Item = &HookGroup> {
         let groups = self.0.iter();
@@ -199,7 +199,8 @@ impl HookChange<'_> {
         hides_values: bool,
     ) -> Result<(), String> {
         let name = to_hook_name(&self.key);
-        // Hosts still report the old definition, so tell the template check to ignore it.
+        // Exclude this hook's old definition, which the hosts still report, when `diff` and `apply`
+        // check templates.
         for host in &self.hosts {
             changed
                 .replaced

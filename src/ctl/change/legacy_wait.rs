@@ -28,8 +28,8 @@ pub(super) async fn run(
             undo_on_failure: true,
         };
 
-    // Undo only if the halted rollout watches a key that this change modified. A rollout that
-    // watches only unmodified keys may have been halted already, for an unrelated reason.
+    // Undo only if the halted rollout watches a key that this change modified. Any other rollout
+    // could have halted earlier, for an unrelated reason.
     let changed = Vec::from_iter(plan.keys.iter().map(|diff| diff.key.to_text().into_owned()));
     if wants_undo && waited.is_halted_at(&changed) {
         return Err(match undo_halted(wait, rollouts, id).await {

@@ -69,8 +69,8 @@ impl ChangeReport {
     }
 }
 
-/// Prints `text`, and continues even if the reader has closed the pipe. Passing that error on would
-/// make `etcdctl` exit with status 0 before the work is done.
+/// Prints `text`, and ignores a broken pipe. `etcdctl` normally treats a broken pipe as a reason to
+/// exit with status 0, which here would report success before the work is done.
 fn print_unless_closed(text: &str) -> Result<(), Exit> {
     match print(text) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),

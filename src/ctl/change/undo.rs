@@ -14,8 +14,11 @@ use crate::ctl::{Exit, GlobalOptions};
 use crate::fleet::history::{HistoryQuery, KeyDiff, UndoRequest};
 use crate::keys_file::list_parents;
 
-/// The maximum number of keys for which `undo --wait` looks up the affected hooks by key. For a
-/// larger change, it looks them up by key prefix.
+/// The maximum number of keys that `undo --wait` lists individually when it looks up the affected
+/// hooks.
+///
+/// A larger change is looked up by the keys' parent prefixes instead. Only prefixes whose history
+/// is recorded qualify. If there are none, all keys are listed anyway.
 const AWAITED_KEYS_MAX: usize = 16;
 
 #[derive(Parser)]

@@ -39,7 +39,6 @@ pub(super) enum Verb {
     Undo,
 }
 
-/// The context in which `apply` or `undo` waits for the hosts, after it has written its change.
 pub(super) struct ChangeWait<'a> {
     pub(super) session: &'a Session,
     pub(super) verb: Verb,
@@ -75,8 +74,11 @@ impl Awaited {
 }
 
 impl ChangeWait<'_> {
-    /// Waits for the change to succeed or fail. If the cluster does not track this change's
-    /// outcome, waits instead until the hooks have applied the current keys.
+    /// Waits for the change to succeed or fail on the hosts.
+    ///
+    /// The cluster has no outcome to report if, for example, nothing changed or no hook watches the
+    /// changed keys. In that case, waits until `hooks` have applied the latest values of their
+    /// keys.
     pub(super) async fn follow(&mut self, hooks: &AwaitedHooks) -> Result<(), Exit> {
         let mut deadline = WaitDeadline::new(self.limit);
         let followed = self.find_decisive_change(hooks, &mut deadline).await;
@@ -143,7 +145,7 @@ impl ChangeWait<'_> {
                 return Ok(Some(followed));
             }
         }
-        // This command changed nothing, or its change has no tracked outcome. Wait for the changes
+        // This command changed nothing, or no hook watches the changed keys. Wait for the changes
         // that were already in progress, and return the first that does not succeed.
         hooks.adopt_earlier_changes(self.session, deadline).await
     }

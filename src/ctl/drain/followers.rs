@@ -23,8 +23,8 @@ impl UnconfirmedWithdrawal {
     /// Checks whether hooks, such as a load balancer's, have applied the removal of the drained
     /// service's key. Returns `None` if there is nothing left to wait for.
     ///
-    /// `index` is the store index that the hooks must reach to see the removal. Pass `None` if the
-    /// key remains because another host announces it too.
+    /// `index` is a store index at which the key was already gone, or `None` if another host still
+    /// announces the same key.
     pub(super) async fn find(
         client: &Client,
         view: &View,
@@ -38,8 +38,9 @@ impl UnconfirmedWithdrawal {
             (Some(facts), _) if service.is_settling => facts.waits_for.clone(),
             (Some(_), _) if is_current => return Ok(None),
             (_, None) => return Ok(None),
-            // The announcer's report is stale or comes from an older release, so ask the cluster
-            // whether the hooks have reached `index`.
+            // Ask the cluster whether the hooks that watch the service's key have applied its
+            // removal. The announcer's report cannot tell, because it is stale or comes from an
+            // older release.
             (_, Some(index)) => {
                 let api = service.api.unwrap_or_default();
                 match client
@@ -55,8 +56,9 @@ impl UnconfirmedWithdrawal {
             }
         };
 
-        // Require confirmation only for a healthy instance that is not the service's last. A load
-        // balancer might refuse to drop its last backend.
+        // An unconfirmed removal fails the drain only if this instance is healthy and the service
+        // has another instance. The last instance is exempt, because a load balancer might refuse
+        // to drop its last backend.
         let is_healthy = is_current && service.is_failing != Some(true);
         Ok(Some(Self {
             label: service.label(),
@@ -65,10 +67,10 @@ impl UnconfirmedWithdrawal {
         }))
     }
 
-    /// Returns whether all hooks that the drain waits for are failing.
+    /// Returns whether only failing hooks have yet to apply the removal of this service's key.
     pub(super) fn is_stuck(&self) -> bool {
-        // Checking one hook is enough: `follower` is a failing hook only if no healthy one is
-        // pending.
+        // Check only `follower`, because `select_awaited` picks a failing hook only when all
+        // pending hooks are failing.
         self.follower
             .as_ref()
             .is_some_and(|follower| follower.is_failing)

@@ -201,7 +201,9 @@ impl OperatorDrain<'_> {
     /// Returns a warning for each withdrawn service that might still get traffic, because a hook
     /// such as a load balancer's has not confirmed the withdrawal.
     ///
-    /// Without `--force`, fails instead if the service is healthy and has another instance.
+    /// Fails if such a service is healthy and has another instance, unless `--force` is given. A
+    /// service's last instance causes only a warning, because a load balancer might refuse to drop
+    /// its last backend.
     fn check_followers(&self, remainder: &DrainRemainder) -> Result<Vec<String>, Exit> {
         let mut warnings = Vec::new();
         let name = self.name;
@@ -227,7 +229,9 @@ fn describe_harm(blocker: &ListedBlocker) -> String {
 }
 
 /// Appends the keys and locks that the drained host still holds to the success message `done`.
-/// Returns that message as an error if the host still sends status reports and announces a service.
+///
+/// Returns the message as an error if the host is still sending status reports, and a service
+/// listed in them is still announced.
 fn describe_remainder(done: String, remainder: &DrainRemainder) -> Result<String, Exit> {
     if remainder.keys.is_empty() && remainder.others.is_empty() {
         return Ok(done);

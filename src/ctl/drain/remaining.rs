@@ -22,8 +22,9 @@ use crate::proto::RangeRequest;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The maximum wait for a drained host's locks to disappear, along with any of its keys that its
-/// status report omits. The wait is short, because the processes that own them may ignore drains.
+/// The maximum wait for a drained host to release its locks, and to remove any service keys that
+/// are not listed in its status report. The wait is short, because the processes that hold these
+/// locks and keys might ignore the drain.
 const UNREPORTED_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The conventional directories for services and locks. They are searched recursively for keys that
@@ -37,8 +38,9 @@ const STILL_SET: &str = "still set; it expires unless a process renews it";
 pub(super) struct DrainRemainder {
     /// The service keys from the host's report that are still announced.
     pub(super) keys: BTreeMap<String, String>,
-    /// The locks that the host still holds, and the service keys that its status report omits.
-    /// Those keys are a guess: they can expire, and they mention the host's name or address.
+    /// The locks that the host still holds, and any service keys missing from its status report. An
+    /// unreported key is assumed to be the host's if it has a TTL and mentions the host's name or
+    /// address.
     pub(super) others: BTreeMap<String, String>,
     /// Whether the host is sending status reports. If it is not, it may be unaware of the drain.
     pub(super) is_reporting: bool,
@@ -58,10 +60,11 @@ enum KeyState {
 pub(super) struct WithdrawalWatch<'a> {
     client: &'a Client,
     name: &'a str,
-    /// The paths to search for keys that the host's status report omits.
+    /// The v2 paths that the next poll searches for this host's locks and service keys, in case its
+    /// status report does not list them all.
     ///
-    /// `None` before the first poll, which searches whole directories. Afterwards, this holds only
-    /// the keys that the previous poll found.
+    /// `None` until the first poll, which searches the service and lock directories. Later polls
+    /// recheck only the keys that were found.
     search_paths: Option<BTreeSet<String>>,
     /// The longest stop delay of the host's services: the time that load balancers get to notice
     /// that a service's key is gone.
@@ -283,8 +286,8 @@ fn is_announced_elsewhere(key: &str, host: &Host, view: &View) -> bool {
     services.any(|item| item.key_or_name() == key && item.state != NOT_RUNNING)
 }
 
-/// Checks whether `node` appears to be a lock or a service key of `host`. If so, returns the lock's
-/// name or the key, and a message for the operator.
+/// Returns a name and a message for the operator if `node` appears to be a lock or a service key of
+/// `host`. The name is the lock's directory or the service's key.
 fn attribute_to_host<'n>(node: &'n Node, host: &Host, view: &View) -> Option<(&'n str, String)> {
     let value = node.value.as_deref().unwrap_or_default();
     let is_name = |word: &str| word == host.name || Some(word) == host.hostname.as_deref();

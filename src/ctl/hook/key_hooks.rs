@@ -1,5 +1,5 @@
-//! Helpers for `etcdctl hook` to handle hooks that are defined in keys. They read the local copies
-//! of the definitions, which the hook service saves on this host.
+//! Support in `etcdctl hook` for hooks that are defined in keys. The definitions are read from the
+//! copies that the hook service saves on this host.
 
 use std::path::Path;
 use std::sync::Arc;

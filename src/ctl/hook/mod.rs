@@ -365,9 +365,9 @@ fn run_until_stopped(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
         uses_v2,
         ConnectRetry::UntilReached,
         async |client, shutdown| {
-            // Hook definitions must come from a server with a verified identity, or they could be
-            // forged. If there is none, `client` is only a placeholder: the hook loader refuses to
-            // read definitions through it.
+            // Hooks that are defined in keys must come from an authenticated server, or they could
+            // be forged. If no endpoint authenticates the server, fall back to `client`. That is
+            // safe, because the hook loader then refuses to run such hooks.
             let verified = key_hooks::to_verified_client(global, &client)
                 .unwrap_or_else(|| Arc::clone(&client));
             let ended = run_hooks(set, loaded, client, verified, shutdown, print_line).await;

@@ -70,8 +70,9 @@ pub(crate) async fn check_template_keys(
         for used in uses.iter().filter(|used| used.api == wanted.api) {
             warn_of_removal(used, changes);
 
-            // Guess which keys the template's hook reads, if no host has reported them. The hosts
-            // may be older than 0.4.0, or may have been down since the members started.
+            // If no host has reported the settings of this template's hook, check the template with
+            // guessed settings. Reports are missing from hosts older than release 0.4.0, and from
+            // hosts that went down before the members last restarted.
             let mut templates = hooks.iter().flat_map(|hook| &hook.inputs.templates);
             if !templates.any(|template| template.key == used.key)
                 && let Some(hook) = guess_hook(used, wanted)

@@ -99,8 +99,8 @@ impl Waiters<'_> {
         )
     }
 
-    /// Returns the host and the hook name of the turn that this group of hosts is waiting for. The
-    /// turn may belong to another rollout.
+    /// Returns `(host, hook name)` if these hosts are waiting for a hook to finish its turn. That
+    /// hook can belong to another rollout.
     pub(super) fn awaited_turn(&self) -> Option<(&str, &str)> {
         let OutCause::Turn { hook } = self.out_cause()? else {
             return None;
@@ -128,7 +128,8 @@ impl Waiters<'_> {
             return blocker.advice();
         }
 
-        // Below cluster version 6, the cluster sends no advice, so choose it here.
+        // Derive the advice from `obstacle` instead, because `blocker` is not reported below
+        // cluster version 6.
         let awaited = self.obstacle.host()?;
         // Suggest skipping the blocking host only if it is silent, broken or drained. Skipping a
         // host in the middle of its turn would take two hosts out of service at once.

@@ -17,11 +17,13 @@ use crate::fleet::rollout::{HookResult, HookStage, Overview, Phase};
 /// The limit does not apply while a reachable host is applying a change.
 const IDLE_LIMIT: Duration = Duration::from_secs(300);
 
-/// How long `etcdctl` waits without progress for a hook that holds a turn but has no status report,
-/// unless `--timeout` is set. It exceeds the sum of a turn's default timeouts, so that a slow hook
-/// is not mistaken for a dead one.
+/// The limit on waiting without progress that replaces `IDLE_LIMIT` in two cases:
 ///
-/// The same limit applies while the leader waits for a hook's service to become healthy.
+/// - A hook holds a turn, but no status report shows whether the hook is alive.
+/// - The leader is waiting for a hook's service to become healthy.
+///
+/// The limit exceeds the sum of a turn's default timeouts, so that a slow hook is not mistaken for
+/// a dead one. `--timeout` overrides it.
 const UNOBSERVED_TURN_LIMIT: Duration = Duration::from_secs(30 * 60);
 
 /// How long before the deadline `etcdctl` starts checking whether to extend it. Starting early
@@ -131,7 +133,8 @@ fn has_running_step(overview: &Overview, hooks: &[HookResult], idle: Duration) -
     let is_running = list_unregistered(overview, hooks)
         .iter()
         .any(|hook| matches!(hook.stage, HookStage::Changing | HookStage::RollingBack));
-    // `Observing` means that the leader is waiting for the hook's service to become healthy.
+    // Also look for a hook that has applied the change, but whose service the leader has yet to
+    // confirm as healthy.
     let is_observed = hooks.iter().any(|hook| hook.stage == HookStage::Observing);
 
     is_running || (is_observed && idle < UNOBSERVED_TURN_LIMIT)

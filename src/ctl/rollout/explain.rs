@@ -14,8 +14,10 @@ use crate::fleet::report::{self, view::Presence};
 use crate::fleet::rollout::advice::{format_command, format_host_command, format_resume};
 use crate::fleet::rollout::{Group, ListedBlocker, ListedHalt, ListedHost, ListedRollout, Phase};
 
-/// The timeout for optional requests that only add detail to a message. It is also the minimum
-/// timeout for a request that polls a rollout.
+/// The timeout for optional requests, such as those that only add detail to a message.
+///
+/// A request that polls a rollout also gets at least this long, even if the command's deadline is
+/// sooner.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) const OLD_CLUSTER: &str = "below cluster version 5, rollouts and reboots ignore each other, and rollout wait \
@@ -163,8 +165,8 @@ pub(super) fn hide_output(rollouts: &mut [ListedRollout]) {
     }
 }
 
-/// Returns lines that quote the output of the failed hook step. If the output is hidden, they name
-/// the command with which root can read it.
+/// Formats the output of the failed hook step as quoted lines. If the output is hidden, returns a
+/// hint that root can read it with `etcdctl host show`.
 fn describe_output(session: &Session, halt: &ListedHalt) -> Vec<String> {
     // Suggest `host show`, which can still print the failed step's output after the change is
     // undone. `rollout status` cannot.

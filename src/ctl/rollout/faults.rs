@@ -47,7 +47,6 @@ pub(crate) fn list_host_faults(rollout: &ListedRollout) -> Vec<HostFault<'_>> {
         .collect()
 }
 
-/// Lists the known service instances that are not healthy, each with a message for the user.
 pub(crate) fn list_unhealthy_instances(overview: &Overview) -> Vec<UnhealthyInstance<'_>> {
     let mut unhealthy = Vec::new();
 
@@ -131,8 +130,8 @@ fn find_fault<'a>(rollout: &ListedRollout, host: &'a ListedHost) -> Option<HostF
     })
 }
 
-/// Returns whether a turn, a reboot or a failed change explains why a service instance of the host
-/// `name` is missing. Without such an explanation, the instance might have been retired.
+/// Returns whether host `name` is taking a turn, is rebooting, or has a failed change. Any of these
+/// can explain why one of its services is down.
 fn is_changing_or_faulty(overview: &Overview, name: &str) -> bool {
     let is_out = overview.out.iter().any(|out| out.host == name);
     let has_unfinished_change = overview

@@ -31,17 +31,20 @@ pub(crate) struct AwaitedHooks {
     query: ProgressQuery,
     /// The rollouts that the awaited hooks take part in.
     groups: Vec<Group>,
-    /// The IDs of the changes that were already rolling out when this command started. They are
-    /// saved because a later query would miss any that have since been undone.
+    /// The IDs of the changes that were already rolling out when this command started. The command
+    /// waits for them if it has no change of its own to wait for.
+    ///
+    /// They are saved at the start, because a change that fails and is undone is no longer listed
+    /// as in progress.
     earlier_changes: Vec<u64>,
 }
 
 impl AwaitedHooks {
-    /// Finds the hooks with a key at, above or below one of the prefixes.
+    /// Finds the hooks whose watched keys overlap any of `prefixes`.
     ///
     /// # Errors
     ///
-    /// Fails if no hook matches, or if the cluster does not return the list.
+    /// Fails if no hook matches, or if the cluster does not return the list of hooks.
     pub(crate) async fn find(
         session: &Session,
         api: Api,
@@ -100,8 +103,8 @@ impl AwaitedHooks {
         id: u64,
         deadline: &mut WaitDeadline,
     ) -> Result<FollowedChange, Exit> {
-        // Ask the hooks to reread their keys now, so that they skip their debounce delay. Ignore
-        // errors, because this request only saves time.
+        // Call `fetch` for its side effect: the hooks reread their keys without waiting for the
+        // debounce delay. Ignore errors, because this request only saves time.
         let _ = timeout(RESPONSE_TIMEOUT, self.rollouts.fetch(session, &self.groups)).await;
 
         let mut followed = self.poll(session, id, deadline).await?;

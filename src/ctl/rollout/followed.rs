@@ -1,4 +1,4 @@
-//! Formats the state of an awaited change as text and as JSON.
+//! Formats the progress of a change that `etcdctl` is waiting for, as text and as JSON.
 
 use serde_json::{Value, json};
 
@@ -93,7 +93,8 @@ impl FollowedChange {
             .collect()
     }
 
-    /// Lists the hook states to print as progress lines. `previous` holds the hooks from the preceding poll.
+    /// Lists the hook states to print as progress lines. `previous` holds the results of the
+    /// preceding poll, which are used to confirm a failure before it is shown.
     pub(super) fn list_live_steps(&self, previous: &[HookResult]) -> Vec<HookLine<'_>> {
         let mut steps = self.list_steps();
         if !self.is_in_progress() {
@@ -251,8 +252,9 @@ impl FollowedChange {
             halt.host == hook.host && Some(&halt.reason) == hook.reason.as_ref()
         };
 
-        // Consider `ended_halt` only if this change has been undone or superseded. Until then, a
-        // halt that has already ended belongs to an earlier change.
+        // Also search the ended halt if this change was undone or superseded, which can end the
+        // halt that it caused. While the change is still in effect, an ended halt belongs to an
+        // earlier change.
         if self.is_in_effect() {
             rollout.halt.iter().find(is_of_hook)
         } else {
@@ -335,8 +337,8 @@ impl FollowedChange {
         // this change.
         let mut min_index = 0;
         if self.is_suspect() || self.is_superseded() {
-            // This change is the suspected cause, or has been superseded. Failures from before it
-            // are then irrelevant, so start at its store index.
+            // This change is the suspected cause, or has been superseded. Failures that predate it
+            // are then irrelevant, so hide their details.
             min_index = read_change(session, self.id)
                 .await
                 .map_or(0, |change| change.index);
@@ -365,8 +367,8 @@ impl FollowedChange {
                 return explain::describe_step(session, halt);
             }
 
-            // Fetch the failed command's output from the host's status report. A halt can lack the
-            // output if the halt was recorded before that report arrived.
+            // The halt record lacks the failed command's output, so fetch the output from the
+            // host's status report. That report can arrive after the halt was recorded.
             return detail_hook(session, hook, halt.index).await;
         }
 

@@ -154,7 +154,6 @@ pub(super) async fn detail_hook(
 ) -> Vec<String> {
     let mut lines = Vec::new();
     if hook.stage == HookStage::Failed {
-        // Show the failed step and its output.
         lines = describe_failure(session, &hook.host, &hook.group.hook, min_index).await;
     }
 

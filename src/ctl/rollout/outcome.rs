@@ -27,15 +27,19 @@ const UNCONFIRMED: &str = "has not confirmed its files";
 pub(crate) enum WaitOutcome {
     /// Every host has applied the change, except hosts that are drained or have stopped reporting.
     Applied,
-    /// The change has failed on a host. `is_proven` is true if that host was authenticated. Only
-    /// then may the change be undone automatically.
+    /// A host has reported that the change failed.
+    ///
+    /// `is_proven` is true if the report was authenticated, or if access control is off. Otherwise
+    /// the report could be forged, so it must not trigger an automatic undo.
     Halted {
         is_proven: bool,
     },
     /// Some hosts have faults that are not attributed to the change. All other hosts have applied the change.
     FaultyHosts,
-    /// A hook is unable to start applying the keys, or a hook without `rollout` has tried and
-    /// failed.
+    /// A hook has not applied the change, for one of two reasons:
+    ///
+    /// - The hook cannot begin, for example because its `verify` fails even before the change.
+    /// - The hook has failed, and has no rollout to halt.
     FailedHooks,
     /// A later change has undone the awaited change, or has replaced it after a failure.
     Superseded,
@@ -109,7 +113,8 @@ impl WaitReport {
             });
             let notes = hosts.filter_map(|host| {
                 let remedy = self.advise(rollout, host);
-                // Repeat a host from the caller's list only if there is a command to suggest.
+                // If the caller already prints every host's state, mention this host only if there
+                // is a command to suggest.
                 if has_host_list && remedy.is_empty() {
                     return None;
                 }
@@ -309,9 +314,10 @@ impl WaitReport {
         format!("{name}: {notes}{}", reason.unwrap_or_default())
     }
 
-    /// Returns whether the wait timed out without an answer from `host`, although the host was
-    /// idle. `etcdctl` asks each host to reread its keys, and without an answer the host's reported
-    /// phase could be stale.
+    /// Returns whether the wait timed out before `host` confirmed that it had reread its keys. The
+    /// phase shown for such a host could be stale.
+    ///
+    /// Returns false if the host has a rollout turn, or if its hook is paused.
     fn is_unresponsive(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         self.outcome == WaitOutcome::TimedOut
             && !host.has_turn

@@ -32,7 +32,7 @@ impl RolloutSelection {
     }
 
     /// Returns whether the selection also includes hooks without a `rollout` setting. The cluster
-    /// lists such hooks only from cluster version 6 on.
+    /// lists such hooks only if it has a coordinator, which needs cluster version 6.
     pub(super) fn has_all_hooks(&self, overview: &Overview) -> bool {
         overview.has_coordinator && matches!(self, Self::Overlapping { .. })
     }

@@ -75,8 +75,8 @@ pub(crate) async fn explain_host(session: &Session, overview: &Overview, name: &
     join_lines(&lines)
 }
 
-/// Returns notes on a rollout's faulty hosts, waiting hosts, hook files that differ between hosts,
-/// and hosts that need an upgrade.
+/// Returns notes on the hosts of a rollout that are faulty, are waiting, or need an upgrade. Adds a
+/// note if the hook files differ between hosts.
 pub(super) fn list_notes(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<String> {
     let mut notes = Vec::from_iter(list_host_faults(rollout).iter().map(HostFault::describe));
     for waiters in list_waiting_hooks(rollout) {

@@ -26,17 +26,18 @@ use crate::fleet::rollout::{
 /// apply, fixed when the wait begins. Also tracks which hosts have confirmed that they are up to
 /// date.
 pub(super) struct WaitTargets {
-    /// The prefixes that the user has named. If the user may not read all of a hook's keys, the
-    /// wait covers only the keys below these prefixes.
+    /// The key prefixes that the command was asked to wait for. The wait normally covers all keys
+    /// that a hook watches, but is limited to these prefixes if the user lacks permission to read
+    /// some of the keys.
     prefixes: Vec<String>,
-    /// The state of the rollouts when the wait began, fetched before the keys in `states` were
-    /// read.
+    /// The state of the rollouts when the wait began, used to detect whether the awaited values
+    /// have since been replaced. It must be fetched before those values are read.
     first: Overview,
     /// The version that hosts must apply, for each set of watched keys: a store index, and the
     /// digest of the values at that index.
     states: BTreeMap<Vec<Subject>, (u64, String)>,
-    /// The index of the last recorded change to each set of watched keys. If there is no better way
-    /// to check a host, it counts as up to date once it has applied this index.
+    /// The index of the last recorded change to each set of watched keys. A host that cannot be
+    /// checked in any other way counts as up to date once it has applied this index.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
     /// The progress of each awaited hook, as reported by the cluster. Empty below cluster version
@@ -97,17 +98,18 @@ impl WaitTargets {
         Ok(())
     }
 
-    /// Looks up when the watched keys last changed, to find the index that hosts on old releases
-    /// must reach. Works only for keys that the change history tracks.
+    /// Looks up the index of the last change to the watched keys, if the change history tracks
+    /// them. A host that cannot be checked in any other way counts as up to date once it has
+    /// applied that index.
     ///
     /// Call this after [`WaitTargets::read`].
     pub(super) async fn read_changes(&mut self, session: &Session, overview: &Overview) {
         for rollout in &overview.rollouts {
             for host in &rollout.hosts {
                 let subjects = self.list_subjects(rollout, host);
-                // The index is needed only if there is no other way to check the host. That is so
-                // if the host is too old to send confirmations (`lacks_rule`), and the digest of
-                // its keys (`state`) is hidden from this user.
+                // Query the change history only if there is no other way to tell whether the host
+                // is up to date. That is the case if the host or cluster is too old to confirm it
+                // (`lacks_rule`), and this user cannot see the digest of the host's keys (`state`).
                 if host.lacks_rule
                     && host.state.is_empty()
                     && let Some((index, _)) = self.states.get(&subjects)
@@ -117,8 +119,8 @@ impl WaitTargets {
                         Vec::from_iter(entry.key().iter().map(|subject| subject.key.clone()));
                     let change = find_change(session, rollout.group.api, &keys, *index).await;
 
-                    // Ignore `change` if its history entry omits some keys or values. The history
-                    // is then incomplete, so `change` might not be the latest change to these keys.
+                    // Ignore `change` if its history entry is incomplete, because it might not be
+                    // the latest change to these keys. The hosts must then apply `index` instead.
                     entry.insert(
                         change
                             .filter(|change| !change.is_partial)
@@ -129,9 +131,11 @@ impl WaitTargets {
         }
     }
 
-    /// Lists the rollouts whose hosts have yet to be asked whether they are up to date. That
-    /// request needs cluster version 5 (`has_shared_queue`), so the list is empty below that
-    /// version.
+    /// Lists the rollouts that still need a probe: a request that their hosts reread their hook
+    /// files and keys.
+    ///
+    /// Returns an empty list if `has_shared_queue` is false. The cluster version is then below 5,
+    /// and does not support probes.
     pub(super) fn list_unprobed(&self, overview: &Overview) -> Vec<Group> {
         let groups = overview.rollouts.iter().map(|rollout| &rollout.group);
         let is_due =
@@ -139,8 +143,10 @@ impl WaitTargets {
         groups.filter(is_due).cloned().collect()
     }
 
-    /// Records which hosts have confirmed that they reread their hook files and keys. `probed`
-    /// lists the rollouts for which this poll has requested a new confirmation.
+    /// Records which hosts have answered each rollout's probe. A probe asks the hosts to reread
+    /// their hook files and keys.
+    ///
+    /// `probed` lists the rollouts for which a new probe was just sent.
     pub(super) fn observe(&mut self, overview: &Overview, probed: &[Group]) {
         let mut known = std::mem::take(&mut self.probes);
         for rollout in &overview.rollouts {
@@ -149,9 +155,8 @@ impl WaitTargets {
                 hosts: BTreeMap::new(),
             });
 
-            // Forget the earlier request for confirmations (`old`) if its number is ahead of the
-            // cluster's. A restore from backup has lost that request, so the next poll must send a
-            // new one.
+            // If the saved probe has a higher number than the cluster's latest probe, it was lost
+            // in a restore from backup. Drop it, so that the next poll sends a new probe.
             let old = known.remove(&rollout.group);
             let Some(mut probe) = new.or(old.filter(|old| old.number <= rollout.probe)) else {
                 continue;
@@ -221,11 +226,13 @@ impl WaitTargets {
         is_silent && !has_halted
     }
 
-    /// Lists the pending and failed hooks that are not registered in any rollout.
+    /// Lists the hooks that are pending or have failed, except those that take part in a rollout in
+    /// `overview`.
     pub(super) fn list_unfinished_hooks(&self, overview: &Overview) -> Vec<&HookResult> {
         let mut hooks = list_unregistered(overview, &self.hooks);
         hooks.retain(|hook| {
-            // If a host has stopped reporting, its hook is pending until `etcdctl` gives up on it.
+            // If a host has stopped reporting, count its hook as pending while `etcdctl` is still
+            // waiting for that host.
             let is_missed = hook.stage == HookStage::Silent && !self.left_out.contains(hook);
             is_missed || is_unfinished(hook.stage)
         });
@@ -266,8 +273,8 @@ impl WaitTargets {
             return is_final && is_settled(host) && self.has_applied(rollout, host);
         }
 
-        // The rollout has skipped this host after a failure. `set_aside` stays set even if the host
-        // is queued for another attempt, so check for that separately.
+        // This host has failed, and the rollout has skipped it. Return false if the host has since
+        // been queued for another attempt, which does not clear `set_aside`.
         let is_queued = host.waits_for.is_some() && !awaits_retry(host);
         let has_failed_earlier = self
             .find_state(rollout, host)
@@ -366,9 +373,9 @@ impl WaitTargets {
             return Ok(None);
         };
 
-        // Reread the keys to confirm that the awaited values were overwritten. An unexpected digest
-        // from `host` does not prove it: the host could watch different keys, or its digest could
-        // be hidden from this user.
+        // Reread the keys to confirm that they have changed during the wait. The host's digest of
+        // its keys is not enough evidence, because the host could watch different keys, or the
+        // digest could be hidden from this user.
         let (_, current_digest) = read_keys(client, &self.list_subjects(rollout, host)).await?;
         let has_changed = self
             .find_state(rollout, host)
@@ -464,10 +471,10 @@ impl WaitTargets {
     }
 }
 
-/// Returns whether a host has applied its files, and neither holds a turn nor waits for one.
+/// Returns whether `host` has applied its latest change, and neither holds nor waits for a turn.
 fn is_settled(host: &ListedHost) -> bool {
-    // `Applied` can be stale after a restore from backup. `has_turn` catches that case, because the
-    // cluster sets it until the host reports again.
+    // Check `has_turn` too, because `Applied` can be stale after a restore from backup. The cluster
+    // then sets `has_turn` until the host reports again.
     host.phase == Phase::Applied && !host.has_turn && host.waits_for.is_none()
 }
 
@@ -487,8 +494,8 @@ fn is_within(key: &str, prefix: &str) -> bool {
 }
 
 async fn read_keys(client: &Arc<Client>, subjects: &[Subject]) -> Result<(u64, String), Exit> {
-    // `etcdctl` waits until hosts have applied the index that this function returns. If there are
-    // no keys to read, return 0, which every host has reached.
+    // Without keys, there is nothing to wait for. Return index 0, which every host has already
+    // reached.
     if subjects.is_empty() {
         return Ok((0, String::new()));
     }

@@ -39,8 +39,8 @@ const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
 /// to retry, and the cluster does not say whether it will.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
-/// How long a hook may be unable to start a change before it counts as failed. This gives the hook
-/// time to restart or reconnect.
+/// How long `etcdctl` waits before it reports a failure, when a hook cannot start applying a
+/// change. This gives the hook time to restart or reconnect.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
 pub(crate) struct AwaitedRollouts {
@@ -50,7 +50,7 @@ pub(crate) struct AwaitedRollouts {
     pub(super) has_shared_queue: bool,
 }
 
-/// Finds the rollouts with a key at, above or below one of the prefixes.
+/// Finds the rollouts that watch one of `prefixes`, or an ancestor or descendant of one.
 ///
 /// # Errors
 ///

@@ -47,9 +47,10 @@ pub(crate) struct WantedKeys {
     /// The name of the applied file, used to detect when two files manage the same prefix.
     #[serde(default)]
     pub(crate) file: String,
-    /// The prefixes that hold hook definitions. Hosts run only definitions that have an
-    /// authenticated author. To give them one, an authenticated `apply` also rewrites the unchanged
-    /// keys below these prefixes that lack it.
+    /// The prefixes that hold hook definitions.
+    ///
+    /// Hosts run a definition only if its author was authenticated. An authenticated `apply`
+    /// therefore rewrites any definition that has no such author, even if the value is unchanged.
     #[serde(
         default,
         rename = "hookPrefixes",
@@ -73,8 +74,8 @@ pub(crate) struct KeyDiff {
     /// Whether the key has a TTL or a lease after the change.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_temporary: bool,
-    /// The keys file that last set this key, if that differs from the file being applied now. Set
-    /// only in a [`PlannedChange`].
+    /// The file from which `etcdctl apply` last set this key, if it is not the file being applied
+    /// now. Set only in a [`PlannedChange`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) other_file: Option<String>,
 }
@@ -140,7 +141,8 @@ impl ApplyRequest {
 #[serde(deny_unknown_fields)]
 pub(crate) struct UndoRequest {
     pub(crate) id: u64,
-    /// Whether the undo may remove all keys below a prefix.
+    /// Whether to allow the undo even if it removes every key below one of the prefixes that the
+    /// change covers.
     #[serde(default)]
     pub(crate) force: bool,
     #[serde(default)]
@@ -258,8 +260,8 @@ pub(crate) enum ChangeRefusal {
         "hooks from keys need cluster version 6: upgrade all members, run etcdctl cluster-version raise, and apply the hooks again"
     )]
     NoProofs,
-    /// Hook definitions would travel over a connection that does not authenticate the server,
-    /// either from the host to a member or between members.
+    /// A request for hook definitions was refused, because a connection to a member or between
+    /// members lacks verified TLS. Holds a description of that connection.
     #[error("hooks from keys need a verified connection, but {0}")]
     Unverified(String),
     #[error(
@@ -309,7 +311,6 @@ fn list_first(keys: &[String], count: &usize) -> String {
 }
 
 impl HistoryQuery {
-    /// Encodes the filter as a URL query string.
     pub(crate) fn encode(&self) -> String {
         let number = |number: Option<u64>| number.map(|number| number.to_string());
         let pairs = [

@@ -8,8 +8,9 @@ pub(crate) mod renewal;
 pub(crate) mod report;
 pub(crate) mod rollout;
 
-/// The factor by which a restore from backup converts wall time to the store's new v3 revision. The
-/// revision then jumps past any that clients have seen.
+/// The number of v3 revisions that correspond to one second of wall-clock time. A restore from
+/// backup computes its new revision from the clock at this rate, to jump past every revision that
+/// clients have seen.
 ///
 /// Announcers rely on the size of this jump to recognize keys that came from the backup.
 pub(crate) const RESTORE_REVISIONS_PER_SECOND: u64 = 50_000;

@@ -28,11 +28,13 @@ pub(crate) struct Renewal {
 /// A member's response to a batch request that renews the TTLs or leases of announced keys.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct RenewalResults {
-    /// The index of each key after its renewal, in request order, or `None` if the key was not
-    /// renewed.
+    /// Each key's `modifiedIndex` (v2) or `mod_revision` (v3) after the renewal, in request order.
+    /// An item is `None` if its key was not renewed.
     pub(crate) indices: Vec<Option<u64>>,
-    /// A revision number that increases whenever any host's drain changes. It can be stale if no
-    /// key was renewed, because such a response can bypass Raft.
+    /// A revision number that increases whenever any host's drain changes.
+    ///
+    /// The number can be stale if no key was renewed. A member with nothing to renew responds from
+    /// its local state, without going through Raft.
     pub(crate) drains: u64,
 }
 

@@ -88,7 +88,8 @@ pub(crate) struct FollowerFacts {
 pub(crate) struct FollowerQuery {
     pub(crate) api: Api,
     pub(crate) key: String,
-    /// The index or revision at which `key` was changed, or a later one.
+    /// An upper bound on the v2 index or v3 revision of the change to `key`. The member falls back
+    /// on this bound if it cannot find the exact number.
     pub(crate) index: u64,
 }
 
@@ -158,8 +159,8 @@ impl FollowerProgress {
     /// Returns whether every hook that watches the announced key has either applied the key's
     /// change or is failing.
     ///
-    /// This is enough after adding the key. After removing it, use `is_confirmed`, because a load
-    /// balancer with a failing hook could still send traffic to the service.
+    /// Use this to wait for an announcement to take effect. For a withdrawal, use `is_confirmed`,
+    /// because a load balancer with a failing hook could still send traffic to the service.
     pub(crate) fn is_confirmed_or_failing(&self) -> bool {
         !self.lacks_reports && self.pending.iter().all(|follower| follower.is_failing)
     }

@@ -18,7 +18,8 @@ const REJECTED_MAX: usize = 16;
 pub(super) const KEY_BYTES_MAX: usize = 4096;
 
 impl HookSource {
-    /// Converts the `hooks-from` status into an item that the host's report lists like a hook.
+    /// Builds the report item that shows whether this host can load its hook definitions from keys
+    /// (`hooks-from`).
     pub(crate) fn into_item(self) -> Item {
         let worst = self.rejected.iter().map(RejectedHook::level).max();
         let (state, level) = match worst {

@@ -41,8 +41,8 @@ pub(crate) struct Sightings(BTreeMap<String, BTreeMap<u64, Sighting>>);
 #[derive(Clone, Copy)]
 enum Sighting {
     Heard(Instant),
-    /// A daemon process that this member has never heard from, or has forgotten. It counts as
-    /// silent since the given time, when `has_ended` first asked about it.
+    /// A daemon process that this member has never heard from, or has forgotten. Holds the time of
+    /// the first `has_ended` call for that process. Its silence is measured from that time.
     Missed(Instant),
 }
 
@@ -98,10 +98,10 @@ impl Sightings {
         }
     }
 
-    /// Returns whether the daemon process `id` can be presumed to have exited, which requires at
-    /// least [`SILENCE`] without contact.
+    /// Returns whether the old daemon process `id` can be presumed to have exited, now that a new
+    /// daemon uses its host name. The old process must have been silent for at least [`SILENCE`].
     ///
-    /// Called when a second daemon uses the same name `host`. `uptime` is that daemon's uptime.
+    /// `uptime` is the uptime of the new daemon.
     pub(crate) fn has_ended(
         &mut self,
         host: &str,
@@ -110,8 +110,9 @@ impl Sightings {
         now: Instant,
     ) -> bool {
         match *self.entry(host, id, now) {
-            // Also require silence since the second daemon started, apart from requests in flight.
-            // An overlap indicates a cloned host, not a restart.
+            // Require the old daemon to have been silent since the new daemon started. If both ran
+            // at once, the host was probably cloned, not restarted. Subtract `LATENCY` to allow for
+            // requests that were still in flight.
             Sighting::Heard(time) => now - time >= uptime.saturating_sub(LATENCY).max(SILENCE),
             Sighting::Missed(time) => now - time >= SILENCE,
         }

@@ -38,8 +38,8 @@ impl Statuses {
         self.0.retain(|_, (expiry, old)| {
             // Drop the statuses that another process pushed for the same hooks.
             old.hooks.retain(|old| !has_name(&new.hooks, old));
-            // Replace a service's status only once it has expired, because two announcers of one
-            // key can run at the same time.
+            // Keep another process's status for the same service until that status expires, because
+            // two announcers of one key can run at the same time.
             if *expiry <= now {
                 old.services
                     .retain(|old| new.services.iter().all(|service| service.key != old.key));

@@ -374,8 +374,8 @@ impl Item {
 }
 
 impl Items {
-    /// Returns the status of `hooks-from`, which loads the host's hooks from keys. If the hook
-    /// service is not running, the result's `fault` says so.
+    /// Returns the host's status in loading hook definitions from keys (`hooks-from`). Sets `fault`
+    /// in the result if the process that loads them is not running.
     pub(crate) fn find_hook_source(&self) -> Option<HookSource> {
         self.hooks.iter().find_map(|item| {
             let mut source = item.hooks_from.clone()?;
@@ -395,10 +395,11 @@ impl Items {
         ]
     }
 
-    /// Fills in the hooks, services and backups that have not reported since the daemon restarted.
-    /// They are copied from `earlier`, with their state marked as unknown.
+    /// Copies from `earlier` the hooks, services and backups that have not reported since the
+    /// daemon restarted, and marks their state as unknown.
     ///
-    /// Leaves only those items in `earlier`, so that a later call cannot revive an outdated one.
+    /// Once an item has reported, it is removed from `earlier`, so that a later call cannot bring
+    /// back its old entry.
     fn inherit(&mut self, earlier: &mut Self) {
         // Do not copy locks from the earlier report, because they may have been released since.
         earlier.locks.clear();

@@ -13,8 +13,8 @@ use super::{
 };
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The time for which a newly started daemon marks its report as `is_starting`, because some
-/// statuses could still be missing. Those sent by `etcd-report.timer` can take 35 s to arrive.
+/// How long a newly started daemon sets `is_starting` in its report, to show that the report could
+/// be incomplete. Statuses from `etcd-report.timer` can take 35 s to arrive.
 const STARTING_FOR: Duration = Duration::from_secs(60);
 
 /// The version of the on-disk format of [`Summary`].
@@ -175,8 +175,8 @@ impl Reporter {
 /// Encodes the statuses of this host's hooks and services, so that [`Reporter::restore`] can load
 /// them after a restart.
 ///
-/// Omits frequently changing details, because the caller rewrites a file whenever the result
-/// changes. The result changes only when an item or a fault appears or disappears.
+/// Omits details that change often, such as locks and applied indexes, because the caller rewrites
+/// a file whenever the result changes.
 pub(crate) fn summarize(mut items: Items) -> Vec<u8> {
     items.locks.clear();
     items.omitted = 0;

@@ -118,8 +118,8 @@ impl Table {
     ) -> Result<(), Full> {
         let name = report.name.clone();
 
-        // Detect two daemons with the same host name. The sign is a stored report from a daemon
-        // that started later than the sender.
+        // Detect two daemons with the same host name. If the stored report has a later start time
+        // than the new report, an older daemon is still running beside a newer one.
         let overlap = uptime.map_or(SILENCE, |uptime| uptime.min(SILENCE));
         let is_contested = self.entries.get(&name).is_some_and(|entry| {
             let is_later = |(_, other): &(u64, Arc<Report>)| {
@@ -128,8 +128,9 @@ impl Table {
                     || other.started == report.started
                         && instances.is_some_and(|(stored, reported)| stored != reported)
             };
-            // Require that the other daemon was heard from while the sender was running. Otherwise
-            // this could be one daemon that restarted after its clock was set back.
+            // Report a name conflict only if the stored report's daemon was still alive after the
+            // sender started. Without that overlap, both reports could come from one daemon that
+            // restarted after its clock was set back.
             now - entry.heard < overlap && entry.report.as_ref().is_some_and(is_later)
         });
         let contested = if is_contested { Some(now) } else { None };
@@ -250,7 +251,8 @@ impl Table {
             return None;
         }
 
-        // Count ages back from the request, so that network delay never makes a report look newer.
+        // Convert the ages in `shared` to local times. Subtract them from `asked` rather than from
+        // the current time, so that network delay never makes a report look newer.
         let to_time = |age| {
             let age = Some(Duration::from_millis(age)).filter(|age| *age < RETENTION);
             asked.checked_sub(age?)
@@ -259,9 +261,10 @@ impl Table {
         let contested = shared.contested.and_then(to_time);
 
         if let Some(local) = self.entries.get_mut(&shared.name) {
-            // Detect a cloned host: two daemons with the same name but different start times. To
-            // rule out a restart, require that their reports alternate: first the daemon in
-            // `local`, then the one in `shared`, then the one in `local` again.
+            // Detect a cloned host: two daemons with the same name but different start times.
+            //
+            // A restart also changes the start time, so check that both daemons ran at once. They
+            // did if the daemon in `local` reported both before and after the daemon in `shared`.
             let is_copy = shared
                 .started
                 .is_some_and(|other| Some(other) != local.started())
@@ -273,8 +276,9 @@ impl Table {
             }
 
             let is_same = local.digest() == shared.digest;
-            // `is_proven` is `None` if a member older than 0.4.0 relayed our copy, and that member
-            // might have dropped unknown fields. Replace such a copy even if the digests match.
+            // A member older than 0.4.0 can drop unknown fields when it relays a report, without
+            // changing the digest. If the local report came from such a member (`is_proven` is
+            // `None`), replace it even though the digests match.
             let completes_local =
                 is_same && local.is_proven.is_none() && shared.is_proven.is_some();
             if completes_local {

@@ -125,7 +125,8 @@ pub(crate) struct Problem {
     pub(crate) text: String,
 }
 
-/// The category of a [`Problem`].
+/// The kind of check that found a [`Problem`] on a host. `etcdctl` uses it to choose which advice
+/// to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Check {
@@ -277,7 +278,7 @@ impl Host {
         })
     }
 
-    /// Records the problem that an enrolled host has the same name as this member.
+    /// Records a name conflict between this member and an enrolled host.
     pub(crate) fn note_enrolled_namesake(&mut self) {
         let text = format!(
             "an enrolled host has the name of this member, and gets no turns or drains; etcdctl host forget {} removes that host",

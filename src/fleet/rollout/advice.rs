@@ -1,4 +1,5 @@
-//! The `etcdctl` commands that messages suggest. Each is quoted for a POSIX shell and targets exactly one rollout or host.
+//! Formats `etcdctl` commands to suggest to the operator. Each command is quoted for a POSIX shell,
+//! and targets exactly one rollout or host.
 
 use std::fmt::Write as _;
 

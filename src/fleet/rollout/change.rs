@@ -81,13 +81,17 @@ pub(crate) enum Change {
         cause: Cause,
         reason: Option<String>,
         seen: u64,
-        /// The host's announced keys. `None` below cluster version 5, or if the caller is not authenticated as the host.
+        /// The keys of the services that the host announces. `None` if the cluster version is below
+        /// 5, or if the caller is not authenticated as the host.
         services: Option<Vec<String>>,
     },
     /// Removes a host from all rollouts, and ends its drains.
     ///
-    /// A rollout that the host has halted normally stays halted. The halt can end if, for example,
-    /// the hook never succeeded on that host, which suggests a faulty host rather than bad keys.
+    /// A rollout that the host has halted stays halted for the remaining hosts, with two
+    /// exceptions:
+    ///
+    /// - The hook never succeeded on the removed host, so the fault could be that host's own.
+    /// - A bad hook file caused the halt, and no remaining host is waiting to apply that file.
     Forget(String),
     Reboot(RebootRequest),
     /// Revokes a host's turns and its queued reboot, so that no other host waits for it.
@@ -103,7 +107,7 @@ pub(crate) enum Change {
         seen: u64,
     },
     /// Adds `services` to the service keys that are recorded for a drained host. Only cluster
-    /// version 5 uses this.
+    /// version 5 needs this request, because later versions detect a host's services automatically.
     NoteServices {
         host: String,
         services: Vec<String>,

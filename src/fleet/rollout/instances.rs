@@ -34,10 +34,11 @@ impl<'a> ServicePattern<'a> {
 
         let is_standard = key.starts_with("services/");
         let at = if is_standard {
-            // The wildcard covers everything after `services/<name>/`.
+            // The pattern is `services/<name>/*`, where the wildcard matches the rest of the key.
             2
         } else {
-            // The wildcard is the segment that names the instance, or else the last segment.
+            // Find the segment that names the instance, such as `host1` in `web/host1/url`. Fall
+            // back to the last segment.
             let mut inner = 1..segments.len();
             inner.clone().rfind(is_instance).or(inner.next_back())?
         };

@@ -39,7 +39,8 @@ pub(crate) enum Suspect {
     Change {
         id: u64,
     },
-    /// A key at or below the watched `key` changed without being recorded in the change history.
+    /// A change at or below `key` that is not recorded in the change history. `key` is one of the
+    /// hook's watched keys.
     UntrackedKey {
         key: String,
     },
@@ -142,8 +143,10 @@ pub(crate) struct ChangeProgress {
     /// results instead of the live state.
     pub(crate) hooks: Vec<HookResult>,
     pub(crate) is_rolling_back: bool,
-    /// The queried prefixes that no hook watches. If the query is about one change, a hook counts
-    /// only if it watches one of the changed keys.
+    /// The queried prefixes that no hook watches.
+    ///
+    /// If the query is about one change, only the keys of that change are considered. A prefix that
+    /// contains none of these keys is not listed.
     pub(crate) unwatched: Vec<String>,
     /// The IDs of the changes in progress below the queried prefixes, oldest first. Empty if the
     /// query is about one change instead of prefixes.

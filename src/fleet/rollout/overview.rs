@@ -116,7 +116,8 @@ pub(crate) struct ListedHalt {
     /// The `etcdctl` command that ends the halt, for display in the web console.
     #[serde(default)]
     pub(crate) resume_command: String,
-    /// The possible causes of an active halt, from cluster version 6 on.
+    /// The possible causes of the halt, such as a key change or an edited hook file. `None` if the
+    /// halt has ended, or if the cluster version is below 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) suspects: Option<Vec<Suspect>>,
 }
@@ -159,8 +160,8 @@ pub(crate) struct ListedHost {
     pub(crate) is_proven: bool,
     #[serde(default)]
     pub(crate) has_never_passed: bool,
-    /// The last value of [`ListedRollout::probe`] that this host has acknowledged. Each new value
-    /// asks the hosts to reread their hook files and keys.
+    /// The last value of [`ListedRollout::probe`] that this host has acknowledged. That counter
+    /// grows each time the hosts are asked to reread their hook files and keys.
     #[serde(default)]
     pub(crate) confirmed: u64,
     /// The digest of the host's hook file.
@@ -184,13 +185,14 @@ pub(crate) struct OwnRecords {
     pub(crate) drains: Vec<Drain>,
     /// The rollouts in which the host is registered.
     pub(crate) rollouts: Vec<Group>,
-    /// The rollouts in which the host holds a turn.
+    /// The rollouts in which the host holds a turn, including a turn whose change has failed or was
+    /// interrupted.
     pub(crate) turns: Vec<Group>,
     /// The rollouts in which the host holds a turn and is currently running its command.
     #[serde(default)]
     pub(crate) running: Vec<Group>,
-    /// The keys of this host's services that have failed over to another host, so that this host
-    /// need not announce them again. They have no `v3:` prefix or leading slash.
+    /// The keys of this host's services that have failed over to another host. This host need not
+    /// announce those services again. The keys have no `v3:` prefix or leading slash.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) taken_over: Vec<String>,
     /// The service keys that load balancers and other watching hooks must drop before the host

@@ -31,8 +31,8 @@ pub(crate) struct HookProgress {
     /// The store index of the keys that the hook is currently applying.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) attempt: Option<u64>,
-    /// The store index of the last version of the keys that the hook gave up on, because applying
-    /// it failed or a newer version superseded it.
+    /// The store index of the keys that the hook last gave up applying, because the attempt failed
+    /// or a newer change superseded it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) abandoned: Option<u64>,
     /// The hook's current failure, cleared by the next successful attempt.

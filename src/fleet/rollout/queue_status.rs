@@ -35,10 +35,10 @@ pub(crate) struct HookFacts {
     /// Whether the hook ran its command with the rendered files, and then stayed healthy for its `healthy-for` period.
     pub(crate) has_held: bool,
     pub(crate) failed_step: String,
-    /// The last output lines of the failed step. Only hosts on release 0.3.0 set this field.
+    /// The last output lines of the failed step, as sent by hosts on release 0.3.0.
     ///
-    /// A 0.3.0 member writes it to the Raft log, including any secrets. Newer hosts avoid that by
-    /// using `step_output`.
+    /// Newer hosts send `step_output` instead, because a 0.3.0 member would write this field to the
+    /// Raft log, including any secrets.
     pub(crate) output: String,
     /// The failed step's output, as sent by hosts newer than 0.3.0. It may contain secrets, so the
     /// receiving member keeps it only in memory, and clears this field before the request reaches
@@ -62,8 +62,8 @@ pub(crate) struct HookFacts {
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(crate) struct StepOutput {
-    /// The digest of the keys that the hook was applying when the step failed. It has the same
-    /// format as `View::state`.
+    /// The digest of the keys that the hook was applying when the command or check failed, copied
+    /// from `View::state`.
     pub(crate) state: String,
     pub(crate) text: String,
     /// The last journal lines of the units in the hook's `services`.
@@ -86,8 +86,8 @@ impl fmt::Debug for StepOutput {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum StepTrust {
-    /// The caller may read the rollout's keys, but has not proven which host it is. To limit the
-    /// harm that an impostor can do, the request cannot delay hosts in other rollouts.
+    /// The caller is allowed to read the rollout's keys, but has not proven which host it is. It
+    /// could be an impostor, so its request is not allowed to delay hosts in other rollouts.
     #[default]
     Unproven,
     /// Access control is off, so the caller's identity was not checked.
@@ -99,7 +99,7 @@ pub(crate) enum StepTrust {
 /// The metadata that a member adds to a rollout request when it receives the request from a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StepOrigin {
-    /// The Unix time of the request, in seconds.
+    /// The Unix time, in seconds, at which the member handled the request.
     pub(crate) time: u64,
     pub(crate) trust: StepTrust,
     pub(crate) services: Vec<String>,
@@ -124,8 +124,8 @@ pub(crate) enum QueuePlace {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct QueueStatus {
     pub(crate) revision: u64,
-    /// A number that increases to make the hook reread its hook file and keys, for example for
-    /// `etcdctl rollout wait`. It is the value that `revision` had at the latest such request.
+    /// The `revision` at which the hook was last asked to reread its hook file and keys, for
+    /// example by `etcdctl rollout wait`. The hook rereads them when this value changes.
     pub(crate) probe: u64,
     /// Whether an operator has drained the host.
     pub(crate) is_drained: bool,
@@ -166,10 +166,11 @@ pub(crate) struct TurnTerms {
     /// Whether the hook should also run `verify` before the change, so that an existing outage is
     /// not blamed on the change.
     ///
-    /// Set if a service on the host is already down, and it is unknown whether this hook manages
-    /// it.
+    /// Set if a service on the host has already failed, but the coordinator cannot tell whether the
+    /// hook's own service is down.
     pub(crate) is_degraded: bool,
-    /// Whether root has overridden the safety checks, so that the change proceeds even if a load balancer's hook is failing.
+    /// Whether root has forced this change with `etcdctl rollout override`. The change then
+    /// proceeds even if it causes an outage, or a load balancer's hook is failing.
     pub(crate) is_overridden: bool,
 }
 
@@ -181,8 +182,9 @@ pub(crate) struct ListedBlocker {
     /// A stable identifier for the cause of the wait, such as `last-instance`.
     pub(crate) kind: String,
     pub(crate) reason: String,
-    /// Whether the wait can end only through a repair or an operator's intervention. Waits for a
-    /// halt or a failed host are not flagged here, because they are reported separately.
+    /// Whether the host stays blocked until a fault is repaired or an operator intervenes. False if
+    /// the rollout has halted, or has skipped the host after a failure, because those cases are
+    /// reported separately.
     pub(crate) is_stuck: bool,
     /// The command that an operator can run to unblock the host.
     pub(crate) command: Option<String>,
@@ -263,19 +265,21 @@ pub(crate) struct RebootRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct RolloutQuery {
-    /// Key prefixes whose rollouts should be listed too, provided that the caller can read the
-    /// prefix. By default, a rollout is listed only if the caller can read one of its keys.
+    /// Key prefixes whose rollouts should also be listed. A prefix is ignored if the caller cannot
+    /// read it.
     ///
-    /// For example, a caller who can read only `/app/web` passes that prefix to see the rollout of
-    /// `/app`.
+    /// For example, a hook watches `/app`, but the caller can read only `/app/web`. The hook's
+    /// rollout is hidden from that caller, unless the caller passes `/app/web` here.
     pub(crate) prefixes: Vec<(Api, String)>,
     /// The rollouts whose hosts should reread their hook files and keys, and confirm that they are up to date.
     pub(crate) probe: Vec<Group>,
 }
 
 impl StepTrust {
-    /// Returns whether the sender of a rollout request has authenticated, or access control is off.
-    /// An untrusted sender can delay other hosts in its own rollout, but not in other rollouts.
+    /// Returns whether the sender of a rollout request is trusted: it has authenticated as an
+    /// enrolled host or as root, or access control is off.
+    ///
+    /// Only a trusted sender can delay hosts in rollouts other than its own.
     pub(crate) fn is_trusted(self) -> bool {
         self != Self::Unproven
     }

@@ -63,7 +63,8 @@ impl Semaphore {
 
     /// Returns the number of free slots.
     pub(crate) fn available(&self) -> i64 {
-        // The two counts differ only after a manual edit of the stored semaphore. Trust the lower.
+        // `free` should equal `max` minus the number of holders. Use the lower value, in case the
+        // stored semaphore was edited manually.
         self.free.min(self.max.saturating_sub(self.count())).max(0)
     }
 

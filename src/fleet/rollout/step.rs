@@ -1,8 +1,8 @@
-//! The API requests that change rollouts and drains, and their response.
+//! The request and response types of the API that changes rollouts and drains.
 //!
-//! Each request carries `seen`, the latest revision of the rollout and drain records that its
-//! sender knows. The request has no effect on a record that has changed since that revision, so a
-//! delayed duplicate cannot undo a newer request.
+//! A request's `seen` field is the latest revision of the rollout and drain records that the sender
+//! knows. The request does not affect records that have changed since then. This keeps a delayed
+//! duplicate from undoing a newer request.
 
 use std::fmt;
 
@@ -164,8 +164,8 @@ pub(crate) struct OperatorCommand {
     #[serde(flatten)]
     pub(crate) group: Group,
     pub(crate) host: Option<String>,
-    /// The latest revision of the rollout and drain records that the sender has seen. Defaults to
-    /// their current revision.
+    /// The revision of the rollout and drain records that the operator last read. The command does
+    /// not affect newer halts or turns. Defaults to the current revision.
     pub(crate) seen: Option<u64>,
 }
 
@@ -187,8 +187,8 @@ pub(crate) struct DrainCommand {
     /// `reason` adds the host to the queue, and a request without one removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) queue: Option<RebootQueueing>,
-    /// The latest revision of the rollout and drain records that the sender has seen. Defaults to
-    /// their current revision.
+    /// The revision of the rollout and drain records that the sender last read, used to detect an
+    /// outdated request. If `None`, the server uses the current revision.
     pub(crate) seen: Option<u64>,
 }
 

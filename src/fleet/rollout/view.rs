@@ -25,8 +25,8 @@ impl Group {
 pub(crate) struct View {
     /// The store index at which the keys were read. Hosts may read identical values at different indices.
     pub(crate) index: u64,
-    /// Two digests joined by `+`. The first covers the keys and their values, and the second also
-    /// covers directories.
+    /// Two digests of the keys and their values, joined by `+`. The first ignores directories, and
+    /// the second includes their names.
     pub(crate) state: String,
     /// The digest of the rendered files and of the hook settings that can make a run fail, such as
     /// the command and its timeout. It can differ between hosts that have read the same keys.
@@ -48,13 +48,17 @@ pub(crate) enum Gap {
     Key,
     /// Some or all of the keys below the watched key are unreadable.
     Below,
-    /// The host has read some keys, but lacks permission to watch them. It would not notice their
-    /// deletion.
+    /// The host's copy of the keys could be outdated, for one of two reasons:
+    ///
+    /// - The host keeps old values of keys that it is no longer allowed to read.
+    /// - The host can read only part of the watched directory, so it gets no event if the whole
+    ///   directory is deleted.
     Stale,
 }
 
 impl View {
-    /// The placeholder digest for a host that has applied no keys from this cluster.
+    /// The placeholder that a host reports instead of a digest if it has applied no keys from this
+    /// cluster.
     pub(crate) const NONE: &str = "none";
 
     /// Returns the placeholder for a host that has applied no keys from this cluster. Its index is
@@ -68,9 +72,9 @@ impl View {
         }
     }
 
-    /// Builds [`View::state`] from two digests of the watched keys: `values` ignores directories,
-    /// and `listing` includes them. Truncates both, because the cluster accepts a digest of at most
-    /// 64 bytes.
+    /// Builds [`View::state`] from two digests of the watched keys, one computed without
+    /// directories (`values`) and one with them (`listing`). Truncates both, because the cluster
+    /// limits the result to 64 bytes.
     pub(crate) fn to_state(values: &str, listing: &str) -> String {
         format!("{values:.32}+{listing:.31}")
     }

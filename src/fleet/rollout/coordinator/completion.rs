@@ -11,8 +11,9 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, View};
 
-/// How long a rollout with no running or queued turns waits for the remaining hosts to request a
-/// turn. Their hooks may be stopped, for example. After this time, the rollout ends without them.
+/// The time that a rollout with no running or queued turns waits for the remaining hosts to request
+/// a turn. The rollout then ends without those hosts, so that a stopped hook cannot keep it open
+/// forever.
 const QUIET_LIMIT: Duration = Duration::from_secs(60);
 
 /// The time that a host's services get to come back after its drain has ended. Meanwhile, the host
@@ -78,8 +79,8 @@ fn has_returned(
         || timers.elapsed(Timer::Returning(host.to_owned())) >= RETURN_LIMIT
 }
 
-/// Returns an updated copy of `rollout` if it has just finished, or if it has new known-good key
-/// values to record.
+/// Marks `rollout` as finished once no host has work left, and records the values that its hosts
+/// run as known to be good. Returns the updated rollout, or `None` if nothing has changed.
 fn finish_rollout(
     state: &FleetState,
     timers: &mut Timers,

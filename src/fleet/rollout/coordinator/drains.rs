@@ -38,8 +38,8 @@ pub(super) fn set_drain(
         _ if !begins => Answer::accepted(),
         Cause::Operator => Queue::new(state, &|directory| evidence.list_keys(directory))
             .check_drain(host, drain.is_forced),
-        // Hosts of release 0.2.0 ask to reboot with a drain request, because they do not support
-        // the reboot queue.
+        // Release 0.2.0 does not support the reboot queue, so its hosts send a drain request when
+        // they want to reboot.
         Cause::Reboot => {
             let answer = admit_reboot(state, evidence, drain, true);
             // Remove the queue entry that `admit_reboot` adds as a side effect.
@@ -96,8 +96,8 @@ pub(super) fn request_reboot(
     Ok(answer)
 }
 
-/// Validates a drain request, and returns whether it is up to date. It is outdated if any host's
-/// drain has changed since `drain.seen`, the revision of the records that the sender last read.
+/// Validates a drain request, and returns whether the request is up to date. It is outdated if any
+/// host's drain has changed since the sender last read the fleet's state, at revision `drain.seen`.
 fn is_current(state: &FleetState, drain: &Drain<'_>) -> Result<bool, Refusal> {
     check_drain(drain.host, drain.reason)?;
 
@@ -165,8 +165,8 @@ fn record_drain(state: &mut FleetState, evidence: &Evidence<'_>, drain: &Drain<'
             .absence
             .as_ref()
             .is_some_and(|absence| absence.is_released);
-        // Keep that release if no new downtime begins: either a reboot is finishing, or the
-        // rebooting host was already drained by an operator.
+        // Keep `is_released` set if this request begins no new downtime. That is the case when a
+        // reboot ends, or when a host that an operator has already drained reboots.
         let is_in_maintenance = record.drains.contains_key(&Cause::Operator);
         let stays_released =
             is_released && cause == Cause::Reboot && (!is_drained || is_in_maintenance);

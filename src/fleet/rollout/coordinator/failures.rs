@@ -11,9 +11,11 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 
-/// How much earlier a service can have failed on another host, and still count as part of the same
-/// outage. An outage that also hits hosts without a change suggests that the change is not at
-/// fault.
+/// The time window for treating failures of a service on two hosts as one outage.
+///
+/// If a service fails on an updated host, the same failure on a host without the change suggests an
+/// external cause. But a host that had already been failing for longer than this window does not
+/// count as evidence.
 const SIMULTANEOUS_SECONDS: u64 = 30;
 
 /// The name of the hook step that waits for the host's services to be announced again.
@@ -88,8 +90,8 @@ pub(super) fn record_failure(
     }
     report.reason.clone_into(&mut failure.reason);
 
-    // If a new hook has broken this host's service and has succeeded nowhere else, repair this host
-    // before changing any other.
+    // If a new hook has broken this host's service and has succeeded nowhere else, let this host go
+    // first in the rollout. The fix is then tried here before any other host is changed.
     let is_first_victim = old.hook.is_new
         && phase == Phase::Failed
         && (old.has_turn() || old.priority == Priority::Canary)
@@ -131,8 +133,8 @@ pub(super) fn record_lost_service(
         return;
     };
 
-    // Detect whether the keys are unchanged. If so, the host must have applied a local edit of its
-    // hook, and that edit is to blame.
+    // Check whether this host applied the last good values, which all other hosts already use. If
+    // so, the keys have not changed, so blame a local edit of this host's hook.
     let has_same_values = rollout
         .known_good
         .first()
@@ -172,8 +174,8 @@ pub(super) fn count_failing_peers(
         .iter()
         .filter(|peer| peer.host != host)
     {
-        // Skip instances that a drain or a change might have affected, because they are no evidence
-        // of an unrelated outage.
+        // Skip instances that a drain or a hook's change might have affected. Their failure would
+        // not show that the outage has an external cause.
         let is_absent = state
             .hosts
             .get(peer.host)
@@ -209,8 +211,8 @@ fn fails_with_change(state: &FleetState, group: &Group, peer: &Member<'_>) -> bo
         .is_some_and(|participant| {
             let has_change = participant.began_index > state.rollouts[group].succeeded_index()
                 && participant.applied_index >= Some(participant.began_index);
-            // Rely on timestamps, because the rollout stops monitoring an instance if its host
-            // reboots.
+            // Compare the time of the failure with the start of the change. Do not rely on the
+            // rollout's monitoring (`participant.watch`), which ends if the host reboots.
             has_change && participant.has_failed_since_change(peer.key, peer.instance)
         })
 }
@@ -230,8 +232,8 @@ fn may_have_harmed(participant: &Participant, peer: &Member<'_>) -> bool {
     let has_failed_turn =
         participant.state.failure().is_some() && participant.set_aside() != Some(SetAside::WasDown);
 
-    // Suspect the hook if the instance's current failure began after the change did. This includes
-    // an instance that was down before the turn, recovered, and failed again.
+    // The hook could also be the cause if the instance started failing after the hook's change
+    // began. This includes an instance that was down before the turn, recovered, and failed again.
     let has_failed_anew = (participant.has_turn() || participant.state.failure().is_some())
         && participant.has_failed_since_change(peer.key, peer.instance);
 
@@ -267,7 +269,8 @@ fn assign_blame(
             // Continue without this host, because each retry would restart its working service.
             Blame::Host(SetAside::KnownGood)
         } else {
-            // Let the host retry.
+            // Blame neither the values nor the host, so that the host can retry on its own
+            // schedule.
             Blame::Nobody
         };
     }
@@ -280,8 +283,8 @@ fn assign_blame(
         let was_down = match turn.availability {
             Availability::Up => false,
             Availability::Degraded => report.facts.was_failing == Some(true),
-            // The announced instances that the hook may affect were all down before the change. But
-            // if `verify` was passing then, the hook manages a different service, which was up.
+            // Trust `verify` over the announcements. If `verify` passed before the change, the
+            // hook's own service was up, and the failed instances belong to other services.
             Availability::Down => report.facts.was_failing != Some(false),
         };
         let is_excused = was_down || fails_only_from_other_hooks(state, participant, report);

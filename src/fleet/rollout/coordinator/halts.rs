@@ -33,11 +33,11 @@ impl Rollout {
         let wanted = request.wanted.as_ref()?;
         let hook = &participant.hook;
 
-        // An operator can release a failed host, so that the rollout continues without it. Ignore
-        // that here if the host's hook has never succeeded.
+        // A host is released if an operator has told the rollout to continue without it. A hook
+        // that has never succeeded on the host keeps its right to retry even then.
         let is_released = participant.priority == Priority::Released && !hook.is_new;
-        // Let a host retry the failed values despite a halt, unless it was released. A retrying
-        // host has nothing to roll back to.
+        // Allow a retry of the failed values despite a halt, unless the host was released. A host
+        // requests a retry only if it cannot roll back, so it needs the retry to recover.
         if request.is_retry && !is_released {
             return None;
         }
@@ -109,8 +109,8 @@ impl Rollout {
         running
     }
 
-    /// Ends the halt if `host` reports a version of the keys (`view`) in which the values that
-    /// caused the halt have been replaced.
+    /// Ends the halt if the keys' values have changed since the failure. `view` is the version of
+    /// the keys that `host` has reported.
     pub(super) fn note_version(&mut self, host: &str, hook: &HookSettings, view: &View) {
         let Some(mut halt) = self.halts().next().cloned() else {
             return;
@@ -129,13 +129,13 @@ impl Rollout {
         let failed = self.participants.get(host);
         let hook = failed.map(|failed| failed.hook.clone()).unwrap_or_default();
 
-        // If a new or edited hook file may have caused the failure, make the halt also block the
-        // new or edited hook files of other hosts. They may have the same mistake even if they
-        // differ from the failed file, for example in a host-specific path.
+        // If a new or edited hook file could have caused the failure, also block the new or edited
+        // hook files on other hosts. Include files that differ from the failed one, for example in
+        // a host-specific path, because they can still contain the same mistake.
         let suspect_files = match self.active_halt() {
-            // The same hook file has failed again on this host, so keep the earlier
-            // `suspect_files`. A new list would include all edited hook files on other hosts, even
-            // those that were edited to fix the mistake.
+            // Keep the earlier list if the same hook file has failed again on the same host. Other
+            // hosts' files could have been corrected since then, and a new list would block those
+            // files too.
             Some(earlier) if earlier.host == host && earlier.hook.file == hook.file => {
                 earlier.suspect_files.clone()
             }
@@ -157,9 +157,10 @@ impl Rollout {
         }
     }
 
-    /// Builds the halt record for the service announced at `key`, which went down after `host` had
-    /// applied a change. `view` is the applied version of the keys. The caller fills in `revision`
-    /// and `cause`.
+    /// Builds the halt record for a service that went down after `host` had applied a change. The
+    /// caller fills in `revision` and `cause`.
+    ///
+    /// `key` is the service's announced key. `view` is the version of the keys that `host` applied.
     pub(super) fn describe_loss(&self, host: &str, view: &View, key: &str, time: u64) -> Halt {
         let reason = format!("/{key} went down after the host had passed");
         Halt {
@@ -168,12 +169,15 @@ impl Rollout {
         }
     }
 
-    /// Halts the rollout with `new`, unless another host's halt already blocks the same version of
-    /// the keys.
+    /// Halts the rollout after a failure. If an earlier halt already blocks the failed keys,
+    /// decides whether `new` replaces it.
     pub(super) fn begin_halt(&mut self, mut new: Halt) {
-        // Replace an existing halt for the same values if it is weaker evidence that those values
-        // are bad. A halt blamed on a hook file is weak evidence. Likewise, a failure of a new hook
-        // proves less than a failure of a hook that used to work.
+        // Let `new` replace an active halt for the same values if that halt does not show that the
+        // values are bad. There are two such cases:
+        //
+        // - The old failure was attributed to the hook's YAML file.
+        // - The old failure came from a hook that had never succeeded, while the new one comes from
+        //   a hook that used to work.
         let is_weaker = |old: &Halt| old.is_of_file || old.hook.is_new && !new.hook.is_new;
         if self
             .active_halt()
@@ -205,9 +209,9 @@ impl Rollout {
             return;
         }
 
-        // The bad values may have been corrected before this failure was reported. If a hook that
-        // watches the same keys has seen newer, different values, record their index in
-        // `new.fixed_at` as the presumed fix.
+        // Check whether the bad values were corrected before this failure was reported. Other hooks
+        // that watch the same keys might already have seen newer values. Presume that those values
+        // are the fix, and record their index in `new.fixed_at`.
         let is_recursive = self.participants.values().any(|other| other.hook.recursive);
         for other in self.participants.values() {
             if other.hook.recursive == is_recursive && other.hook.keys == new.hook.keys {
@@ -267,8 +271,8 @@ impl Rollout {
             return;
         }
 
-        // If the host has recovered by reverting an edit of its hook file, suspect the edited hook
-        // files of other hosts too. They may have the same mistake.
+        // If the host recovered by reverting its hook file, other hosts may have received the same
+        // bad edit. Record their edited hook files, so that the halt keeps blocking those files.
         let was_reverted =
             before.passed_file == before.hook.file || halt.cause == HaltKind::LostService;
         if was_reverted && !halt.is_of_file {
@@ -278,15 +282,17 @@ impl Rollout {
             .retain(|file| Some(file) != before.hook.file.as_ref());
 
         if halt.hook.file != before.hook.file && self.is_file_pending(&halt) {
-            // The values work with a different hook file, so blame the file that failed. Keep
-            // blocking only the hosts that have that file or a suspect one.
+            // Blame the old hook file, because the same values have now succeeded with a different
+            // one. From now on, block only the hosts that have the old file or one of
+            // `suspect_files`.
             self.halt(Halt {
                 is_of_file: true,
                 ..halt
             });
         } else if halt.view.state != view.state {
-            // The version that failed and the version that succeeded differ only in their v2
-            // directories. Keep the halt, to block hosts that still see the bad directories.
+            // The values that failed have now succeeded, but empty v2 directories were added or
+            // removed in between. That could be what fixed the failure, so keep blocking hosts that
+            // still see the old directories.
             let fixed_at = (view.index > halt.view.index).then_some(view.index);
             self.halt(Halt { fixed_at, ..halt });
         } else {
@@ -338,12 +344,13 @@ impl Rollout {
         }
     }
 
-    /// Looks for another host whose service went down with the same values as in `refuted`, and
-    /// returns a halt for that failure. `refuted` is a halt whose own host has recovered.
+    /// Returns a halt to replace `refuted`, a halt whose failed host has since recovered. A
+    /// replacement is needed if a second host applied the same values and its service then went
+    /// down.
     fn find_lost_service(&self, refuted: &Halt) -> Option<Halt> {
-        // If the host that caused the halt has since succeeded with different rendered files or
-        // hook settings, treat those as the fix. Do not halt again, because the other hosts whose
-        // service is down still need to apply that fix.
+        // Do not halt again if the failed host recovered because its rendered files or hook
+        // settings changed. The other broken hosts need the same fix, and a new halt would block
+        // it.
         let passed = self.participants.get(&refuted.host)?;
         if passed.view.content != refuted.view.content {
             return None;
@@ -369,21 +376,22 @@ impl Rollout {
         })
     }
 
-    /// Returns whether `halt` blocks `host` because `host` watches different keys than the failed
-    /// host.
+    /// Returns whether `host` must wait because it watches different keys than the host that caused
+    /// `halt`.
     ///
-    /// A halt stores only a digest of the failed host's keys, so it cannot tell whether another set
-    /// of keys contains the bad value.
+    /// A halt stores only a digest of the failed host's keys. The digest cannot show whether a
+    /// different set of keys contains the bad value, so `host` is blocked as a precaution.
     fn has_other_keys(&self, halt: &Halt, host: &str, hook: &HookSettings) -> bool {
-        // Block `host` only while the failed host can still end the wait by seeing a fix.
+        // Stop blocking `host` once the bad values are replaced. Also stop if the failed host has
+        // left the rollout, because then there might be no host left to report a fix.
         let can_be_ended = halt.fixed_at.is_none()
             && halt.host != host
             && self.participants.contains_key(&halt.host);
         can_be_ended && halt.hook.keys != hook.keys
     }
 
-    /// Returns another host whose hook sees more keys than `hook`, because it sets `recursive` and
-    /// `hook` does not. `view` is what `hook` sees.
+    /// Returns another host whose hook sees more keys than `hook`, because only the other hook sets
+    /// `recursive`. `view` identifies the keys and values that `hook` has read on `host`.
     fn find_recursive_mismatch<'a>(
         &'a self,
         host: &'a str,
@@ -391,7 +399,8 @@ impl Rollout {
         view: &View,
     ) -> Option<&'a str> {
         let recursive = || self.others(host).filter(|(_, other)| other.hook.recursive);
-        // A missing `recursive` is harmless if a recursive hook sees the same keys and values.
+        // Omitting `recursive` is harmless if another host sets it and still sees the same keys and
+        // values.
         if hook.recursive || recursive().any(|(_, other)| other.view.state == view.state) {
             return None;
         }
@@ -408,9 +417,11 @@ impl Rollout {
         files.into_iter().collect()
     }
 
-    /// Lists the digests of the new hook files that hosts other than `except` are waiting to try,
-    /// and that have not succeeded anywhere. They may have the same mistake as the file that failed
-    /// on `except`.
+    /// Lists the digests of new hook files that are waiting for a turn and have not succeeded on
+    /// any host.
+    ///
+    /// Called when a new hook file has failed on the host `except`, to find files on other hosts
+    /// that could have the same mistake.
     fn list_untried_new_files(&self, except: &str) -> Vec<String> {
         let is_untried = |other: &Participant| {
             let needs_turn = other

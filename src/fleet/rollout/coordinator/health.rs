@@ -38,8 +38,8 @@ pub(super) fn learn_from_request(state: &mut FleetState, evidence: &Evidence<'_>
         return;
     };
 
-    // Prefer the host's status report, if there is one, to an unauthenticated request. Any local
-    // user could send such a request to register fake instances.
+    // Ignore the instances in an unauthenticated request if the host has sent a status report. Any
+    // local user could forge the request to register fake instances.
     if !is_trusted && evidence.observed.hosts.contains_key(host) {
         return;
     }
@@ -113,8 +113,7 @@ fn note_disruption(state: &mut FleetState, host: &str, key: &str) {
 
 fn learn_from_reports(state: &mut FleetState, evidence: &Evidence<'_>) {
     // Check whether the coordinator is running for the first time. Either the cluster was just
-    // upgraded (`is_migrating`), or the rollout and drain records have never been written
-    // (`state.revision` is 1).
+    // upgraded, or `state` is still at its initial revision.
     let is_first_observation = state.is_migrating || state.revision == 1;
 
     for (host, report) in evidence.observed.hosts {
@@ -185,8 +184,8 @@ fn remember(state: &mut FleetState, host: &str, key: &str, instance: ServiceInst
 fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
     let is_silent = match evidence.observed.hosts.get(host) {
         Some(report) => report.is_silent(),
-        // A missing report counts as silence if the host is known to have reported before. Its last
-        // report can be missing because reports are lost when all members restart.
+        // There is no report, for example because all members have restarted and lost their
+        // reports. Treat the host as silent if it is known to have sent one before.
         None => state
             .instances_of(host)
             .any(|(_, instance)| instance.is_reported),
@@ -247,7 +246,8 @@ fn observe_instance(
         && instance.is_reported
     {
         // The announcer is missing from its host's report. If its key is still being renewed, the
-        // announcer is alive but cannot report, so stop expecting reports from it.
+        // announcer is alive but cannot report. In that case, clear `is_reported`, so that health
+        // is inferred from the key alone.
         instance.is_reported =
             !timers.was_renewed(Timer::Unreported(host.to_owned(), key.to_owned()), deadline);
     }

@@ -12,8 +12,9 @@ pub(crate) trait ChangeHistory {
 
     fn find_change(&self, id: u64) -> Option<KeyChange>;
 
-    /// Returns whether a key in `scope` that the history does not track was written or removed
-    /// since index `after`. Ignores keys with a TTL or a lease.
+    /// Returns whether an untracked key in `scope` was written or removed since index `after`. A
+    /// key is untracked if the history does not record its changes. Ignores keys with a TTL or a
+    /// lease.
     fn has_untracked_change(&self, scope: &KeyScope, after: u64) -> bool;
 
     /// Checks that the author of change `id` could undo it now, and returns the reason if not.

@@ -15,8 +15,7 @@ use crate::fleet::rollout::state::{
 use crate::fleet::rollout::{Cause, Group, ListedChange};
 
 impl FleetState {
-    /// Returns the records that concern `host`: its drains, the rollouts that it takes part in, and
-    /// the turns that it holds.
+    /// Returns the records that concern `host`, such as its drains, its rollouts and its turns.
     pub(crate) fn own(&self, host: &str) -> OwnRecords {
         let list_groups = |is_listed: fn(&Participant) -> bool| {
             self.hooks_of(host)
@@ -58,8 +57,8 @@ impl FleetState {
             return Vec::new();
         }
 
-        // Leave out a service's only instance, because a load balancer can refuse to drop its last
-        // backend.
+        // Leave out a service's only instance. A load balancer can refuse to drop its last backend,
+        // so waiting for that would block the reboot.
         self.instances_of(host)
             .filter(|(_, instance)| instance.had_peer && instance.health.may_be_working())
             .map(|(key, _)| key.clone())

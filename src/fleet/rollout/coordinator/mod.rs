@@ -185,8 +185,8 @@ impl Coordinator {
         self.last_decision = Some(now);
         self.timers.set_time(now);
 
-        // After a reset, the reports count as fresh once every expected host has reported, or the
-        // timeout `SILENCE` has passed.
+        // After an election or an outage, the coordinator waits for the hosts' status reports. End
+        // that wait once every expected host has reported, or after the timeout `SILENCE`.
         if !self.has_fresh_reports {
             let is_missing =
                 |host: &String| observed.hosts.get(host).is_none_or(ObservedHost::is_silent);

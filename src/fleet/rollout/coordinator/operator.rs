@@ -12,7 +12,7 @@ use crate::fleet::rollout::state::{
 };
 use crate::fleet::rollout::{Cause, Group, Phase, Refusal};
 
-/// Ends a rollout's halt, and lets the failed hosts that the rollout had skipped try again.
+/// Resumes a halted rollout. Also allows a retry on each host that was skipped after a failure.
 ///
 /// `seen` is the revision of the rollout records that the operator last read. A halt or host record
 /// that is newer than `seen` is left unchanged.
@@ -69,8 +69,8 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
 
         for instance in record.instances.values_mut() {
             // Keep tracking a service's only instance while `host` applies a change or recovers
-            // from one. The host may be waiting for that service to fail over, and failovers are
-            // not detected for `Released` instances.
+            // from one. `host` might be waiting for the service to fail over, and failover is not
+            // detected for an instance that is marked `Released`.
             let may_be_taken_over =
                 is_at_work && instance.redundancy == Redundancy::Alone && !instance.had_peer;
             let is_missing = instance.health.is_remembered() && !instance.health.is_announced();

@@ -69,15 +69,19 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
                 }
             });
         if let Some(pause) = &mut state.rollouts[group].pause {
-            // Overwrite an earlier undo's permission, even with `None`. Hosts always apply the
-            // latest keys, so `change` would slip through the pause along with that undo.
+            // Assign even if `undo` is `None`, so that an earlier undo can no longer bypass the
+            // pause. Otherwise `change` would bypass the pause along with it, because hosts always
+            // apply the latest keys.
             pause.undo = undo;
         }
     }
 }
 
-/// Stops letting an undo through a pause if the watched keys have a write that is missing from the
-/// change history. Hosts always apply the latest keys, so that write would slip through too.
+/// Blocks an undo in a paused rollout if the watched keys also have a write that the change history
+/// does not list.
+///
+/// An undo can normally bypass the pause. But hosts always apply the latest keys, so they would
+/// apply the unlisted write too.
 pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
     for (group, rollout) in &state.rollouts.clone() {
         let Some(Pause {

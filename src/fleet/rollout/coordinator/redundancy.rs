@@ -81,8 +81,8 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
                 && member.instance.health.is_passing()
                 && has_peer(member, &members, Health::is_passing)
         };
-        // Detect an instance that has just appeared. Health checks from before its arrival cannot
-        // show that the instances work at the same time.
+        // Detect an instance that has just appeared. Health checks from before its arrival must be
+        // ignored, because they cannot prove that the old and new instances work at the same time.
         let has_newcomer = members.iter().any(|member| {
             let is_new = matches!(
                 member.instance.redundancy,
@@ -111,9 +111,9 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             {
                 instance.health = Health::TakenOver;
             }
-            // Clear `had_peer` once no other host has an instance or a key for this service. The
-            // flag suppresses failover detection during a turn or drain, so a stale flag would hide
-            // a real failover.
+            // Clear `had_peer` once no other host is known to provide this service. While the flag
+            // is set, this instance is expected to return after a turn or drain, so a failover to
+            // another host would not be recognized.
             if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
@@ -128,18 +128,22 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
 }
 
 /// For each service that `host` announces, records in `had_peer` whether another host announces it
-/// too. Called just before a turn or a drain, so that the other host's announcement is not later
-/// mistaken for a failover.
+/// too.
+///
+/// Called just before a turn or a drain takes `host` out of service. Without this record, a service
+/// that was already running on both hosts could then appear to have failed over.
 pub(super) fn note_peers(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
     let before = state.clone();
     state.update_host(host, |record| {
         for (key, instance) in &mut record.instances {
             if instance.health.is_announced() {
-                // This instance could be a primary that has just been demoted. Its check then
-                // either fails, or has not noticed the demotion yet.
+                // An unhealthy instance could be a database primary that has just been demoted. So
+                // could a healthy one that has been running alone, because its health check takes
+                // time to notice a demotion.
                 let may_be_demoted = !instance.health.is_passing()
                     || instance.has_check && instance.redundancy == Redundancy::Alone;
-                // For a demoted primary, another host's key shows a successor, not a peer.
+                // Never set `had_peer` for an instance that might have been demoted. The apparent
+                // peer could be the new primary, and the flag would hide that failover.
                 instance.had_peer =
                     !may_be_demoted && has_foreign_key(&before, evidence, host, key);
             }
@@ -168,8 +172,8 @@ fn has_foreign_key(state: &FleetState, evidence: &Evidence<'_>, host: &str, key:
         .any(|other| service.has_instance(other) && is_live(other))
 }
 
-/// Returns whether `members` includes an instance on another host than `member`, with a health that
-/// satisfies `is_wanted`.
+/// Returns whether `member` has a peer in `members`. A peer is an instance that runs on a different
+/// host, and whose health satisfies `is_wanted`.
 fn has_peer(member: &Member<'_>, members: &[Member<'_>], is_wanted: fn(Health) -> bool) -> bool {
     members.iter().any(|peer| {
         // An unauthenticated (`is_unproven`) instance could be forged, so it cannot be the peer of
@@ -202,11 +206,11 @@ fn is_redundant(members: &[Member<'_>]) -> bool {
     is_declared || is_proven_on_two_hosts
 }
 
-/// Returns `Checked` once `member` has proved healthy while another instance was announced, and
-/// `Overlapping` until then.
+/// Checks whether the service instance `member` can be healthy while another instance is announced.
+/// Returns `Checked` once that has been observed, and `Overlapping` until then.
 ///
-/// Two announced keys alone prove nothing: after a failover, the old instance keeps its key until
-/// its next health check.
+/// Two announced keys are not enough to show redundancy. After a failover, the old instance keeps
+/// its key until its next health check.
 fn rate_overlap(
     evidence: &Evidence<'_>,
     timers: &mut Timers,
@@ -277,6 +281,7 @@ fn must_return(state: &FleetState, member: &Member<'_>) -> bool {
         participant.has_turn() || participant.is_broken() || is_observed
     });
 
-    // An instance that had no peer need not return, because its service can fail over instead.
+    // Expect the instance back only if it ran alongside another instance (`had_peer`). A sole
+    // instance, such as a database primary, can move to another host for good.
     member.instance.had_peer && can_be_redundant(member) && (is_absent || is_in_rollout)
 }

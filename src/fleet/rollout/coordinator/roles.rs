@@ -15,8 +15,8 @@ use crate::fleet::rollout::state::{FleetState, Health, Redundancy, ServiceInstan
 /// The maximum size of [`ServiceInstance::companions`], the services seen running alongside an instance.
 const COMPANIONS_MAX: usize = 16;
 
-/// A single-host service, such as a database primary, and a `host` that runs the service or may
-/// take it over.
+/// A service that runs on one host at a time, such as a database primary. `host` is the host that
+/// runs the service now, or a candidate to take it over.
 pub(super) struct Role<'a> {
     pub(super) state: &'a FleetState,
     pub(super) host: &'a str,
@@ -31,10 +31,11 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     observe_regained_services(state, evidence, timers);
 }
 
-/// Records each role's `companions`: the other services that stay healthy on the same host.
+/// Records which services stay healthy on the same host as a single-host service, such as a
+/// database primary.
 ///
-/// For example, a web server may run beside a database primary. If that web server later stops on a
-/// newly promoted host, the promotion is not accepted as the cause.
+/// These `companions` are known to work alongside the primary. If one of them stops when its host
+/// becomes the primary, the stop is therefore treated as a failure.
 fn note_companions(state: &mut FleetState, evidence: &Evidence<'_>, timers: &mut Timers) {
     let before = state.clone();
 
@@ -86,10 +87,11 @@ fn observe_regained_services(state: &mut FleetState, evidence: &Evidence<'_>, ti
                 state.update_hooks(host, Some(group), |participant| {
                     participant.former_roles.remove(key);
                     if let Some(Watch::Observing { keys }) = &mut participant.watch {
-                        // Stop monitoring services that have moved to another host, such as the
-                        // primary. If the primary moves back, that counts as a new promotion.
+                        // Stop monitoring the instances that this host has given up, such as its
+                        // database primary. If the primary stayed in `keys`, the host's next
+                        // promotion would go unnoticed.
                         keys.retain(|observed| health(observed).is_some_and(Health::is_remembered));
-                        // Monitor the recovered service again.
+                        // Resume monitoring the service that stopped when this host was promoted.
                         keys.push(key.clone());
                     }
                 });

@@ -90,15 +90,16 @@ pub(super) fn unregister(state: &mut FleetState, group: &Group, host: &str) {
         return;
     }
 
-    // End a halt that the removed host caused, if the hook never succeeded there. The fault could
-    // be the host's own, and the host can no longer end the halt with a successful retry.
+    // End the halt if the removed host caused it and had never run the hook successfully. The host
+    // itself could have been at fault, and it can no longer retry to end the halt.
     if rollout
         .active_halt()
         .is_some_and(|halt| halt.host == host && halt.hook.is_new)
     {
         rollout.end_halt();
     }
-    // Also end a halt for a bad hook file, if no remaining host is waiting to apply that file.
+    // If a bad hook file caused the halt, end the halt unless a remaining host is still waiting to
+    // apply that file.
     rollout.end_halt_of_replaced_file();
 
     if rollout.participants.is_empty() {
@@ -181,9 +182,11 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         });
 
     participant.hook = hook;
-    // Record the last probe that the hook has answered. A probe is a numbered request to reread the
-    // hook file and keys. A number above the latest probe predates a restore from backup, so
-    // discard it.
+    // Record the number of the latest probe that the hook has acknowledged. A probe asks hosts to
+    // reread their hook files and keys.
+    //
+    // Discard a number above `rollout.probe`, which can be left over from before a restore from
+    // backup.
     participant.confirmed = if facts.confirmed <= rollout.probe {
         facts.confirmed
     } else {
@@ -286,7 +289,8 @@ fn enqueue(
         .insert(step.host.to_owned(), participant);
 }
 
-/// Lets a host begin the change that it has requested, and gives the host a turn if it needs one.
+/// Lets a host begin the change that it has requested. The host gets a turn, unless it has no
+/// running service to disrupt.
 fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view: &View) {
     let &Step { group, host, .. } = step;
     let Some(mut participant) = state.participant(host, group).cloned() else {
@@ -354,15 +358,15 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
         .next()
         .is_some();
 
-    // Without an announced service, the only sign of an outage is that the hook is still broken by
-    // an earlier failure, for which no change was blamed.
+    // Without an announced service, the hook's last attempt is the only sign of health. Count the
+    // host as down if it has not recovered from a failure for which no change was blamed.
     if has_own_fault && !has_instance {
         return Availability::Down;
     }
 
-    // A service that is up but failed recently could be crash-looping, and the coordinator does not
-    // monitor it during the turn. Return `Degraded`, which makes the hook check for an existing
-    // fault by running `verify` before the change.
+    // Report `Degraded` for a service that is up but failed recently, because it could be
+    // crash-looping. The hook then runs `verify` before the change, so that an existing fault is
+    // not blamed on the change.
     let availability = state.availability(host, &participant.hook);
     if availability == Availability::Up && participant.is_losing_service() {
         return Availability::Degraded;
@@ -392,16 +396,16 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         participant.watch = begin_watch(state, host, &before);
         participant.former_roles.clear();
 
-        // If the hook file was edited during the turn, the edit is still untested. Restore the old
-        // `passed_file`, which `participant.pass` has just overwritten.
+        // `participant.pass` has just marked the current hook file as successfully applied. Undo
+        // that if the file was edited during the turn, because the edit is still untested.
         if before.has_edited_file() && before.state.turn().is_some_and(|turn| !turn.is_edit) {
             participant.passed_file.clone_from(&before.passed_file);
         }
     } else if availability == Availability::Down
         && matches!(before.state, ParticipantState::Changing { .. })
     {
-        // The host's services are still down, and its turn changed nothing. Resume monitoring those
-        // services, because granting the turn suspended their monitoring.
+        // The turn ended without applying its change, and the host's services are still down.
+        // Monitoring was suspended during the turn, so resume it to see whether they come back.
         participant.watch = Some(Watch::Returning);
     } else if let Some(Watch::Down {
         key,
@@ -410,9 +414,9 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         && !before.has_passed_with(view)
         && had_halted_values
     {
-        // The new values render the same files as the values that took this host's service down, so
-        // they fix nothing. Treat the service as newly failed. Unless it recovers, the rollout then
-        // halts for the new values too.
+        // The previous values took this host's service down, and the new values render the same
+        // files. Treat the service as newly failed, so that the rollout also halts for the new
+        // values unless the service recovers.
         participant.watch = Some(Watch::Lost {
             keys: vec![key.clone()],
             lost: key.clone(),

@@ -15,19 +15,21 @@ pub(super) enum Timer {
     Silent(String),
     /// An instance's key exists, but its announcer is missing from the host reports.
     Unreported(String, String),
-    /// An instance was stopped deliberately. If it stays stopped for `STOP_GRACE` outside a turn or
-    /// reboot, its record is removed.
+    /// An instance was stopped deliberately. The coordinator stops tracking the instance if this
+    /// lasts for `STOP_GRACE` while its host is neither taking a turn nor rebooting.
     Stopped(String, String),
-    /// An instance is announced at the same time as another instance of its service. The duration
-    /// helps to decide whether the service is redundant (see `rate_overlap`).
+    /// An instance is announced at the same time as another instance of its service. An overlap
+    /// that lasts longer than a health check period is evidence that the service is redundant.
     Overlapping(String, String),
-    /// A single-host service, such as a database primary, and a second service are both healthy on
-    /// one host. If this lasts, it proves that the two can run side by side.
+    /// A single-host service, such as a database primary, and another service are both healthy on
+    /// one host. If this lasts long enough, they are known to coexist, so a later promotion to
+    /// primary does not excuse a stop of the other service.
     ///
-    /// The fields are the host, the single-host service's key, and the second service's key.
+    /// The fields are the host, the single-host service's key and the other service's key.
     Companion(String, String, String),
-    /// A service stopped after its host applied a change. The cause may be a promotion of the host,
-    /// such as from replica to primary.
+    /// A host seems to be in the middle of a promotion after applying a change. For example, its
+    /// replica service has stopped, but its primary service is not announced yet. The rollout waits
+    /// up to `PROMOTION_LIMIT` for the new service.
     Promotion(Group, String),
     /// A host has resumed a service that it stopped when it was promoted. For example, a database
     /// primary has become a replica again.
@@ -37,15 +39,16 @@ pub(super) enum Timer {
     Lost(Group, String),
     /// A service that went down after its host applied the change is healthy again.
     Recovered(Group, String),
-    /// A host that has applied the change has taken over a service from another host, and still
-    /// runs all of its own services.
+    /// A host has taken over a role, such as database primary, after applying the change.
+    /// Monitoring of that role starts once this timer exceeds one health check period.
     NewRole(Group, String),
     /// A host has applied the change, but its health is unknown.
     Uncertain(Group, String),
     /// The rollout has continued without a failed host, which has not recovered yet. The host may
     /// retry the change once this timer reaches `RETRY_INTERVAL`.
     SetAside(Group, String),
-    /// No host in this rollout is applying a change or waiting for a turn.
+    /// No host in this rollout is applying a change or waiting for a turn. After `QUIET_LIMIT`, the
+    /// rollout ends even if some hosts have not applied the change.
     Quiet(Group),
     /// A host's drain has ended, but its services have not been announced again.
     Returning(String),
@@ -80,7 +83,7 @@ impl Timers {
         self.now = now;
     }
 
-    /// Returns how long the condition `timer` has held. Starts the timer if it is not running.
+    /// Returns how long `timer` has been running. If it is not running, starts it and returns zero.
     pub(super) fn elapsed(&mut self, timer: Timer) -> Duration {
         let now = self.now;
         now.saturating_sub(self.read(timer).started)

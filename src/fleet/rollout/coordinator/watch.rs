@@ -25,19 +25,20 @@ const PROMOTION_LIMIT: Duration = Duration::from_secs(5 * 60);
 /// The maximum time that a rollout waits to learn the health of a host that has applied the change.
 const UNCERTAINTY_LIMIT: Duration = Duration::from_secs(60);
 
-/// The interval at which a host retries a failed change while its services are down. It applies if
-/// the failure was not blamed on the change, so that the rollout went on without the host.
+/// The delay before an unhealthy host retries a failed change. Used only if the rollout skipped
+/// that host instead of halting.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The context for monitoring one host's services in one rollout.
+/// The data needed to track the health of a host's services after the host has applied a rollout's
+/// change.
 struct Watched<'a> {
     state: &'a FleetState,
     group: &'a Group,
     host: &'a str,
     participant: &'a Participant,
     report: Option<&'a ObservedHost>,
-    /// The key of the service that the host gave up in a promotion, such as its replica service
-    /// when it became the primary. Set only if the coordinator has just detected the promotion.
+    /// The key that the host announced before it was promoted, for example from database replica to
+    /// primary. `None` unless the promotion has just been detected.
     former_role: Option<String>,
 }
 
@@ -162,9 +163,11 @@ impl Watched<'_> {
             return None;
         }
 
-        // Start monitoring a role that this host has taken over, such as database primary. Wait one
-        // health check period first, so that the stop of its old replica service is still
-        // recognized as part of the promotion, and not as a failure.
+        // Start monitoring a role that this host has taken over, such as database primary.
+        //
+        // Wait one health check period first, in case the promotion stops the host's replica
+        // service. `follow_promotion` treats that stop as expected only while the new role is not
+        // yet monitored.
         if let Some(role) = self.list_new_roles(&keys).pop()
             && !is_uncertain
             && timers.elapsed(self.timer(Timer::NewRole)) > longest_check_period(self.report)
@@ -205,8 +208,9 @@ impl Watched<'_> {
         let is_overdue = !is_shared && timers.elapsed(self.timer(Timer::Lost)) >= LOSS_LIMIT;
         if instance.health != Health::Failed {
             if timers.elapsed(self.timer(Timer::Recovered)) >= LOSS_LIMIT {
-                // The service has recovered. Reset the outage timer, because the host's other
-                // services share it, and one of them could fail at the very next tick.
+                // The service has recovered, so reset the outage timer. The host's services share
+                // this timer. Without the reset, a service that fails at the next tick would
+                // inherit the elapsed time.
                 timers.stop(&self.timer(Timer::Lost));
                 return Some(observing);
             }
@@ -224,8 +228,10 @@ impl Watched<'_> {
         })
     }
 
-    /// Returns the key of the service that has replaced the stopped instance `lost`, if the host
-    /// was promoted, for example from replica to primary.
+    /// Checks whether the instance `lost` stopped because its host was promoted, for example from
+    /// replica to primary. If so, returns the key of the host's new service.
+    ///
+    /// Also resets the outage timer while a promotion is in progress.
     fn follow_promotion(&self, keys: &[String], lost: &str, timers: &mut Timers) -> Option<String> {
         let new_role = self
             .list_new_roles(keys)
@@ -237,14 +243,15 @@ impl Watched<'_> {
             return None;
         }
 
-        // A promotion is noticed within `detection_delay`. If `lost` has been down for longer, this
-        // promotion is not what stopped it.
+        // Attribute the outage of `lost` to the promotion only if the outage is recent. The leader
+        // learns of a promotion within `detection_delay`, so an older outage has another cause.
         let detection_delay = longest_check_period(self.report).max(SILENCE);
         if timers.elapsed(self.timer(Timer::Lost)) > detection_delay {
             return None;
         }
 
-        // Reset the outage timer, so that a promotion in progress does not count as a failure.
+        // Reset the outage timer. A replica's service is expected to go down while its host becomes
+        // the primary, so that time must not count toward a failure.
         timers.stop(&self.timer(Timer::Lost));
         new_role
     }
@@ -279,8 +286,8 @@ impl Watched<'_> {
         if is_up && !self.participant.is_broken() {
             // The service is healthy again, so retry the change at once.
             //
-            // Do not retry `KnownGood` values, which have worked on other hosts. This host could
-            // fail with them every time, and each retry would restart a working service.
+            // The exception is a change that works on other hosts (`KnownGood`). It could fail on
+            // this host every time, and each retry would restart a working service.
             return cause != SetAside::KnownGood;
         }
         !self.participant.has_turn()
@@ -312,8 +319,8 @@ impl Watched<'_> {
         let announcers = self.report.into_iter().flat_map(|report| &report.services);
         announcers
             .filter(|announcer| !observed.contains(&announcer.key))
-            // Skip any role, such as database primary, for which the cluster already tracks an
-            // instance on this host. The host cannot be promoted to a role that it already has.
+            // Skip the services that this host is already recorded as providing. For example, a
+            // host that is already the primary cannot be promoted to primary.
             .filter(|announcer| {
                 !self
                     .health(&announcer.key)

@@ -45,8 +45,8 @@ pub(crate) struct CoveredHooks {
     pub(crate) trial: Trial,
 }
 
-/// The result so far of a hook's attempt to apply a change's values. It is stored so that the
-/// change's outcome can still be decided after the values have been overwritten.
+/// The progress of one hook in applying a change. It is stored so that the change's outcome can
+/// still be decided after its keys have been overwritten.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum Trial {
@@ -61,7 +61,7 @@ pub(crate) enum Trial {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Replacement {
     pub(crate) id: u64,
-    /// The store index just before any value of the earlier change was first overwritten.
+    /// The last store index at which all values of the earlier change were still in place.
     pub(crate) since: u64,
     /// Whether the later change reverted a key, by restoring the value that the earlier change had
     /// overwritten.

@@ -10,7 +10,7 @@ use crate::fleet::rollout::View;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Halt {
-    /// The revision of the rollout and drain records at which the halt began.
+    /// The value of `FleetState::revision` when the halt began. It is unrelated to the v3 revision.
     pub(crate) revision: u64,
     pub(crate) cause: HaltKind,
     pub(crate) host: String,
@@ -29,8 +29,8 @@ pub(crate) struct Halt {
     /// The first store index at which a host saw that the failed values had been replaced. The new
     /// values are presumed to fix the failure.
     pub(crate) fixed_at: Option<u64>,
-    /// The digests of other hosts' hook files that are new or edited, and have not run yet. They
-    /// may contain the same mistake as the hook file that failed.
+    /// The digests of hook files on other hosts that might have the same mistake as the file that
+    /// failed. They are suspected because they were added or edited, and had not succeeded yet.
     pub(crate) suspect_files: Vec<String>,
     /// Whether the halt is blamed on the hook file. That is the case if the same key values have
     /// succeeded with a different hook file.
@@ -50,8 +50,11 @@ pub(crate) enum HaltKind {
     Rejection,
     /// A service went down on a host after the host had successfully applied the change.
     LostService,
-    /// Two hosts failed while applying values that had worked before. A host whose services are
-    /// already down is exempt from this halt, so that it can try to recover with those values.
+    /// A second host failed with values that had worked before. (The first such failure is blamed
+    /// on the host, and does not halt the rollout.)
+    ///
+    /// A host whose services are already down is still allowed to apply those values, so that it
+    /// can try to recover.
     FailedRecovery,
 }
 

@@ -25,8 +25,7 @@ pub(crate) struct HostRecord {
 /// A period in which a host is out of service, from the start of a drain until its services are back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Absence {
-    /// The revision of the rollout and drain records at which a drain of this host last began or
-    /// ended.
+    /// The value of `FleetState::revision` when a drain of this host last began or ended.
     pub(crate) revision: u64,
     /// The kind of drain (by an operator or for a reboot) that began or ended at `revision`.
     pub(crate) cause: Cause,
@@ -65,15 +64,18 @@ pub(crate) struct ServiceInstance {
     /// The Unix time, in seconds, at which the instance's current failure was first observed.
     pub(crate) failing_since: Option<u64>,
     pub(crate) redundancy: Redundancy,
-    /// Whether another host was already announcing the same service when a turn, drain or reboot
-    /// last took this instance down. It keeps that host's announcement from being mistaken for a
-    /// failover.
-    pub(crate) had_peer: bool,
-    /// The keys of other services that have stayed healthy on the same host as this instance.
-    /// Recorded only for a service that runs on one host at a time, such as a database primary.
+    /// Whether this service was also announced on another host just before this host's last turn,
+    /// drain or reboot.
     ///
-    /// If one of them stops on a newly promoted primary, the promotion is not accepted as the
-    /// cause.
+    /// If so, the two instances ran side by side. Finding only the other instance during the
+    /// downtime then does not mean that the service has failed over.
+    pub(crate) had_peer: bool,
+    /// The keys of other services that have stayed healthy beside this instance on its host.
+    /// Recorded only if this service runs on one host at a time, like a database primary.
+    ///
+    /// A host that becomes the primary can stop a service on purpose, such as its replica. The
+    /// services listed here are known to coexist with the primary, so a promotion does not explain
+    /// their stopping.
     pub(crate) companions: BTreeSet<String>,
     /// A hook that watches this instance's key, such as a load balancer's hook, but currently cannot apply changes.
     pub(crate) failing_follower: Option<FollowerName>,
@@ -85,8 +87,8 @@ pub(crate) struct ServiceInstance {
     pub(crate) is_ephemeral: bool,
     /// Whether the instance's announcer appears in the host's reports. If not, health is inferred from the key alone.
     pub(crate) is_reported: bool,
-    /// Whether the instance is known only from an unauthenticated source. If so, the instance
-    /// affects only the rollouts that its host takes part in.
+    /// Whether the instance is known only from an unauthenticated request, which could be forged.
+    /// Such an instance affects only the rollouts that its host takes part in.
     pub(crate) is_unproven: bool,
 }
 
@@ -139,7 +141,8 @@ pub(crate) enum Redundancy {
     Overlapping,
     /// The instance has passed a health check, or renewed its key, while another instance was also announced.
     Checked,
-    /// Two instances have passed health checks while both were announced, or an announcer declares the service redundant.
+    /// The service counts as redundant. Either instances on two different hosts have reached
+    /// `Checked`, or an announcer declares the service redundant.
     Redundant,
 }
 

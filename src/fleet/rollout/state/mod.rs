@@ -41,7 +41,8 @@ pub(crate) struct FleetState {
     /// A request to join a rollout is rejected unless its sender has seen this revision. This keeps
     /// a delayed request from re-registering a host that has left.
     pub(crate) removed: u64,
-    /// The revision of these records at which any host's drain last changed.
+    /// The value of `revision` when any host's drain was last updated. A drain request is rejected
+    /// as stale unless its sender has seen this revision.
     pub(crate) drained: u64,
     /// Whether the records were just migrated from cluster version 5, and service instances are still being discovered.
     pub(crate) is_migrating: bool,
@@ -177,8 +178,8 @@ impl FleetState {
         host: &str,
         hook: &'a HookSettings,
     ) -> impl Iterator<Item = (&'a String, &'a ServiceInstance)> + Clone + use<'a> {
-        // `is_remembered` excludes an instance that has failed over to another host, or that an
-        // operator has told rollouts to ignore.
+        // Skip an instance if its service has failed over to another host, or if an operator has
+        // told rollouts to continue without this host.
         self.instances_of(host).filter(|(key, instance)| {
             instance.health.is_remembered() && hook.affects(key, instance)
         })

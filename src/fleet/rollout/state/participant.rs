@@ -44,7 +44,7 @@ pub(crate) struct Participant {
     pub(crate) passed: Option<View>,
     /// The digest of the hook file when this host last applied keys successfully.
     pub(crate) passed_file: Option<String>,
-    /// The digest of the hook file when the whole rollout last succeeded.
+    /// The digest of the hook file that this host used in the last successful rollout.
     pub(crate) succeeded_file: Option<String>,
     /// The store index of the keys that the host last reported as applied.
     pub(crate) applied_index: Option<u64>,
@@ -52,14 +52,17 @@ pub(crate) struct Participant {
     pub(crate) began_at: u64,
     /// The store index of the keys that the host most recently started to apply.
     pub(crate) began_index: u64,
-    /// The `began_at` of the host's previous successful change. Service failures are counted from
-    /// this time if the host gave up its latest turn without replacing any file.
+    /// The value that `began_at` had for the host's previous successful change.
+    ///
+    /// It is used if the host gave up its latest turn without replacing any file. The host then
+    /// still runs the previous change, so service failures are compared with this time.
     pub(crate) earlier_began_at: u64,
-    /// Whether a failed change may have overwritten the files that were rendered from `passed`. A
-    /// rollback does not clear this flag, because it can restore files older than those.
+    /// Whether a failed change might have overwritten the files of the host's last successful
+    /// change. The flag stays set after a rollback, because a rollback can restore an even older
+    /// version of the files.
     pub(crate) has_lost_passed_files: bool,
-    /// A lower bound on the store index of the keys that this host would return to in a rollback of
-    /// its latest change.
+    /// The earliest store index that a rollback can take this host back to. Used to tell whether a
+    /// rollback could also have reverted an earlier change.
     pub(crate) rollback_index: u64,
     /// The number of times that the host has retried the values in `view` after failing to apply them.
     pub(crate) retries: u8,
@@ -69,12 +72,14 @@ pub(crate) struct Participant {
     /// The keys of this host's services that have gone down since the hook began its current
     /// change, probably because its command restarted them.
     pub(crate) disrupted: BTreeSet<String>,
-    /// The keys of the services that the host gave up when it was promoted, for example from
-    /// replica to primary. Their loss is not blamed on the change being rolled out. Cleared each
-    /// time the host applies a change successfully.
+    /// The keys of the services that this host stopped providing because of a promotion. For
+    /// example, a database that becomes the primary no longer serves as a replica.
+    ///
+    /// The rollout does not count these services as failed. The set is cleared each time the host
+    /// applies a change successfully.
     pub(crate) former_roles: BTreeSet<String>,
-    /// The last value of `Rollout::probe` that this hook has acknowledged. Each new value asks the
-    /// hook to reread its hook file and keys.
+    /// The number of the last probe that this hook has acknowledged. A probe is a request to reread
+    /// the hook file and keys (see `Rollout::probe`).
     pub(crate) confirmed: u64,
     /// The version of the keys for which root has overridden the health-based safety checks. This
     /// host may apply that version even if it causes an outage.
@@ -149,7 +154,7 @@ pub(crate) enum ParticipantState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Turn {
-    /// The revision of the rollout and drain records at which the turn was granted.
+    /// The value of `FleetState::revision` when the turn was granted.
     pub(crate) revision: u64,
     /// The ID of the daemon process that holds the turn, if known.
     pub(crate) holder: Option<u64>,
@@ -158,7 +163,8 @@ pub(crate) struct Turn {
     /// The keys of the service instances that the hook affects and that were working before the
     /// turn.
     pub(crate) working: Vec<String>,
-    /// Whether the turn was granted for an edited hook file or template. An edit made during the turn does not count.
+    /// Whether the turn was granted to apply an edited hook file or template. Editing a file during
+    /// the turn does not by itself set this flag.
     pub(crate) is_edit: bool,
 }
 
@@ -169,8 +175,10 @@ pub(crate) enum Availability {
     /// No instance has failed. This includes a host without instances.
     #[default]
     Up,
-    /// Some, but not all, instances have failed. Also used at the start of a turn if an instance
-    /// has only just recovered, because that instance may be crash-looping.
+    /// Some, but not all, instances have failed.
+    ///
+    /// A turn also starts as `Degraded` if an instance is up but failed recently, because that
+    /// instance could be crash-looping.
     Degraded,
     /// All instances have failed.
     Down,
@@ -257,8 +265,7 @@ pub(crate) enum Watch {
 }
 
 impl HookSettings {
-    /// Returns all keys that the hook watches. The first key is stored in `group`, and the others
-    /// in `self.keys`.
+    /// Returns all keys that the hook watches: `group.key`, followed by `self.keys`.
     pub(crate) fn scope(&self, group: &Group) -> KeyScope {
         KeyScope {
             api: group.api,
@@ -368,9 +375,9 @@ impl Participant {
         self.is_changing() && self.has_turn()
     }
 
-    /// Returns whether the hook is applying or rolling back a change, with or without a turn. A
-    /// hook that is requesting a new turn does not count, because the request means that its change
-    /// was interrupted.
+    /// Returns whether the hook is applying or rolling back a change, with or without a turn.
+    ///
+    /// Returns false if the hook was interrupted and is now requesting a new turn.
     pub(crate) fn is_changing(&self) -> bool {
         matches!(self.state.phase(), Phase::Changing | Phase::RollingBack) && self.request.is_none()
     }
@@ -422,15 +429,16 @@ impl Participant {
         self.has_edited_file() || renders_other_files
     }
 
-    /// Returns whether root has allowed this host to apply `view`, a version of the keys, even at
-    /// the cost of an outage.
+    /// Returns whether the root user has allowed this host to apply the keys in `view`, even if
+    /// that causes an outage.
     pub(crate) fn is_overridden(&self, view: &View) -> bool {
         self.overridden
             .as_ref()
             .is_some_and(|allowed| allowed.is_like(view))
     }
 
-    /// Ends the host's turn, and records that it is waiting to apply `view`, a version of the keys.
+    /// Ends the host's turn, and records that the host is waiting to apply the given version of the
+    /// keys.
     ///
     /// Call this only if the host reports no unfinished change or rollback.
     pub(crate) fn wait(&mut self, view: &View) {
@@ -544,17 +552,19 @@ impl Participant {
         self.has_lost_passed_files |= phase != Phase::Rejected;
     }
 
-    /// Assumes, after a cluster restore, that the host holds a turn until it reports again. The
-    /// host may have begun a change since the backup.
+    /// Treats the host as holding a turn after a cluster restore, because it could have begun a
+    /// change since the backup. This assumption lasts until the host reports again.
     pub(crate) fn await_confirmation(&mut self, revision: u64) {
         self.request = None;
         self.watch = None;
 
         if let Some(turn) = self.state.turn_mut() {
-            // The backup already shows a turn, so keep that one.
+            // Keep the turn that the host had in the backup. Forget which daemon process held the
+            // turn, because the daemon could have restarted since then.
             turn.holder = None;
         } else if self.priority != Priority::Released {
-            // Assume a turn, unless an operator has said to continue without the host (`Released`).
+            // `Released` hosts are exempt, because an operator has told the rollout to continue
+            // without them.
             self.state = ParticipantState::Unconfirmed {
                 turn: Turn::assumed(revision),
                 in_backup: Box::new(std::mem::take(&mut self.state)),
@@ -570,7 +580,8 @@ impl Participant {
         {
             *turn = None;
         } else if let ParticipantState::Unconfirmed { in_backup, .. } = &mut self.state {
-            // Drop the assumed turn by returning to the state from the backup.
+            // The cluster was restored from a backup, so this host was only assumed to hold a turn.
+            // End that turn by giving the host the state that it had in the backup.
             self.state = if **in_backup == ParticipantState::Applied {
                 // `Applied` may be stale: the host could have changed its files since the backup.
                 ParticipantState::Waiting
@@ -588,8 +599,8 @@ impl Participant {
         self.priority = Priority::Released;
     }
 
-    /// Lets the host retry after a failure, unless the failure was attributed to the change being
-    /// rolled out.
+    /// Lets a failed host retry if its failure was set aside, which means that the failure was not
+    /// blamed on the change being rolled out.
     pub(crate) fn allow_retry(&mut self) {
         if let ParticipantState::Broken { failure, .. } | ParticipantState::RolledBack { failure } =
             &mut self.state

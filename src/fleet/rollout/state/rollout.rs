@@ -30,8 +30,9 @@ pub(crate) struct Rollout {
     pub(crate) ended_halt: Option<Halt>,
     /// The versions of the keys that the whole fleet has run, the newest first.
     pub(crate) known_good: Vec<View>,
-    /// The first failure of a healthy host to apply values that have worked before. One such
-    /// failure is blamed on the host. A second host's failure with those values halts the rollout.
+    /// A host that was healthy and then failed with known-good values, together with those values.
+    /// A single failure is blamed on the host. If a second host fails with the same values, the
+    /// rollout halts.
     pub(crate) recovery_failure: Option<RecoveryFailure>,
     /// The digests (`View::content`) of the configurations that have kept a host healthy for the
     /// hook's `healthy-for` period, newest first.
@@ -39,8 +40,10 @@ pub(crate) struct Rollout {
     /// Later hosts with the same configuration skip that wait, unless the hook sets `healthy-for`
     /// explicitly.
     pub(crate) proven_files: Vec<String>,
-    /// The revision of the rollout records at the latest probe. A probe asks all hosts to reread
-    /// their hook files and keys, and to confirm that they are up to date.
+    /// The number of the latest probe. A probe asks all hosts to reread their hook files and keys,
+    /// and to confirm by sending this number back.
+    ///
+    /// The number is the revision of the rollout records at which the probe was requested.
     pub(crate) probe: u64,
     /// The last version of the keys that succeeded on all hosts of the rollout.
     pub(crate) succeeded: Option<View>,
@@ -61,7 +64,7 @@ pub(crate) enum RolloutState {
     /// One host has successfully applied the change, so up to `at-once` hosts may now apply it
     /// concurrently.
     Rolling {
-        /// The version of the keys that the host applied.
+        /// The version of the keys that has succeeded on one host.
         passed: View,
         /// Whether the change included an edit of the hook file or a template.
         is_edit: bool,
@@ -84,11 +87,12 @@ pub(crate) struct Pause {
 /// An undo of a key change, which hosts may apply even though the rollout is paused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PausedUndo {
-    /// The store index that a host must be past to get the undo during the pause. Normally this is
-    /// the index just before the change that was undone.
+    /// The threshold for bypassing the pause: a host can apply the undo if it has already applied
+    /// keys newer than this store index.
     ///
-    /// After change A, change B and an undo of A, it is the index just before B instead. A host
-    /// that lacks B would otherwise get B along with the undo, despite the pause.
+    /// Normally this is the index just before the undone change. If the history is "change A,
+    /// change B, undo of A", it is the index just before B. This keeps the undo from delivering B
+    /// to hosts that do not have B yet.
     pub(crate) applied_after: u64,
     /// The v2 index or v3 revision just before the undo.
     pub(crate) since: u64,
@@ -141,7 +145,8 @@ impl Rollout {
     /// Returns the latest version of the keys that succeeded on all hosts. A rollback restores this
     /// version.
     pub(crate) fn find_proven(&self) -> Option<&View> {
-        // Consider `succeeded` too, because `known_good` is not updated during a change.
+        // `succeeded` can be newer than `known_good`, which is updated only when no change is in
+        // progress. Use whichever is newer.
         self.known_good
             .first()
             .into_iter()
@@ -153,8 +158,8 @@ impl Rollout {
         self.known_good.iter().any(|good| good.has_values_of(view))
     }
 
-    /// Returns whether some host has already succeeded with the change that `participant` wants to
-    /// apply. `view` is the version of the keys in that change.
+    /// Returns whether some host has already applied the key values in `view` successfully, so that
+    /// `participant` would not be the first to try this change.
     pub(crate) fn has_tried(&self, participant: &Participant, view: &View) -> bool {
         let RolloutState::Rolling { passed, is_edit } = &self.state else {
             return false;
@@ -164,7 +169,8 @@ impl Rollout {
         // there is no last success to compare with, as after `host forget`.
         let is_unknown = participant.passed.is_none() && !participant.hook.is_new;
         let may_be_edit = is_unknown || participant.is_edit(view);
-        // An edit counts as tried only if the successful host applied an edit too.
+        // A change that could include such an edit counts as tried only if the successful change
+        // also included an edit.
         passed.has_values_of(view) && (*is_edit || !may_be_edit)
     }
 
@@ -234,11 +240,13 @@ impl Rollout {
     /// Updates the rollout after a restore from backup, so that every host must report its state
     /// again.
     ///
-    /// `index` is the v2 index or v3 revision at which the restored keyspace continues. `revision`
-    /// is the revision of the rollout and drain records.
+    /// - `index` is the v2 index or v3 revision at which the restored keyspace continues.
+    /// - `revision` is `FleetState::revision`, a separate counter for the rollout and drain
+    ///   records.
     pub(crate) fn recover(&mut self, index: u64, revision: u64) {
-        // Make the halt block every version of the keys from before the restore. A host may still
-        // report a version that is newer than the backup, which would otherwise look like a fix.
+        // Extend the halt to every index below `index`. A host can still report values that were
+        // written after the backup and lost in the restore. Their higher index would otherwise make
+        // them look like a fix.
         if let RolloutState::Halted { halt } = &mut self.state {
             halt.view.index = index.saturating_sub(1);
         }

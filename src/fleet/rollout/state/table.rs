@@ -245,7 +245,8 @@ impl RecordTable {
 
         match record {
             RecordName::Fleet => {
-                // Keep the revision and the nested maps, which are stored outside `document`.
+                // Keep the fields that are marked `#[serde(skip)]`, because `document` does not
+                // contain them.
                 *state = FleetState {
                     revision: state.revision,
                     rollouts: state.rollouts.clone(),

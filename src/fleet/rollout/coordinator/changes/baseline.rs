@@ -65,8 +65,8 @@ fn find_succeeded<'a>(
                 participant.applied_index < Some(good.index) && !participant.has_passed_with(good)
             });
 
-        // While a change is in progress, do not count a hook as unable to run. It may just be
-        // restarting, and may still try the change.
+        // Skip a hook that cannot run. While a change is in progress, wait for the hook instead: it
+        // might only be restarting, and could still apply the change.
         let is_unable = !has_open_change && hook.find_inability(participant, 0).is_some();
         let fault = find_service_fault(fleet.state, host, participant);
 

@@ -114,9 +114,11 @@ impl<'a> KnownHook<'a> {
         report.hook_keys.get(&self.group.hook)
     }
 
-    /// Returns whether an edit has moved this hook to another rollout, but the hook is still
-    /// registered in the old one. Changing the first watched key causes such a move, because that
-    /// key and the hook's name identify a rollout.
+    /// Returns whether this hook is still registered in the rollout that it belonged to before an
+    /// edit.
+    ///
+    /// A rollout is identified by the hook's name and first watched key, so a hook that switches to
+    /// another first key belongs to another rollout.
     pub(super) fn is_in_previous_rollout(&self) -> bool {
         if self.registered.is_some() || self.hook_key().is_none() {
             return false;
@@ -126,10 +128,10 @@ impl<'a> KnownHook<'a> {
         registrations.any(|(group, _)| group.api == self.group.api && group.hook == self.group.hook)
     }
 
-    /// Returns why the host refused to load the hook definition stored in `group.key`, if it did.
+    /// Returns why the host rejected the hook definition stored in `group.key`, if it did.
     ///
-    /// Applies only if `self` represents the host's `hooks-from` loader, which reads hook
-    /// definitions from keys. Returns `None` for an ordinary hook.
+    /// Applies only if `self` represents the host's `hooks-from` loader, which the coordinator
+    /// tracks like a hook. Returns `None` for a real hook.
     pub(super) fn find_rejection(&self) -> Option<&'a RejectedHook> {
         let mut rejected = self.loading_source()?.rejected.iter();
         rejected.find(|hook| hook.key == self.group.key)
@@ -142,8 +144,8 @@ impl<'a> KnownHook<'a> {
     /// Returns the status of the host's `hooks-from` loader, which reads hook definitions from
     /// keys.
     ///
-    /// The loader is tracked as a pseudo-hook named `SOURCE_NAME`. Returns `None` if `self` is any
-    /// other hook.
+    /// The coordinator tracks the loader as if it were a hook. Returns `None` if `self` is a real
+    /// hook.
     fn loading_source(&self) -> Option<&'a HookSource> {
         if self.group.hook != SOURCE_NAME || self.reported.is_some() {
             return None;
@@ -168,7 +170,8 @@ impl<'a> KnownHook<'a> {
         }
     }
 
-    /// Returns the hook's progress in applying the change made just after index `since`.
+    /// Returns the hook's progress in applying a key change. `since` is the store index just before
+    /// that change.
     pub(super) fn rate(&self, since: u64) -> HookResult {
         let state = self.fleet.state;
         if state.has_drain(self.host, Cause::Operator) {
@@ -193,9 +196,8 @@ impl<'a> KnownHook<'a> {
     /// Returns the hook's progress in applying the current keys. `since` is the store index just
     /// before the last recorded change of those keys.
     pub(crate) fn rate_present(&self, since: u64) -> HookResult {
-        // Report a current failure even if the hook has applied the last change in the change
-        // history. The hook may have failed afterwards because of its hook file, or because of a
-        // key that the history does not track.
+        // Report a current failure even if the hook has applied the last recorded change. An edit
+        // of the hook file, or an unrecorded key change, may have broken the hook since then.
         let is_faulty = self
             .progress()
             .is_some_and(|progress| progress.failure.is_some() || progress.inability.is_some());
@@ -220,9 +222,10 @@ impl<'a> KnownHook<'a> {
             return self.at(HookStage::Removed);
         };
 
-        // Do not count the change as applied if the hook has been failing since before it.
-        // `progress.applied` alone can miss that, for example if an edited `verify` command fails
-        // on keys that were already applied.
+        // Do not count the change as applied if the hook's current failure began before the change.
+        //
+        // `progress.applied` can be up to date even though the hook is failing. For example, an
+        // edited `verify` command can fail on keys that were already applied.
         let was_failing = progress
             .failure
             .as_ref()
@@ -287,13 +290,15 @@ impl<'a> KnownHook<'a> {
         let has_applied = participant.applied_index > Some(since);
         let fault = find_service_fault(state, self.host, participant);
 
-        // Look for signs that the change does not work on this host.
+        // Look for signs that the change does not work on this host: the rollout has skipped the
+        // host, its service is down, or the change was rolled back.
         let is_set_aside = participant.set_aside().is_some();
         let is_down = fault.as_ref().is_some_and(|fault| fault.is_final);
         let was_rolled_back =
             participant.has_lost_passed_files && participant.rollback_index <= since;
-        // Without such signs, trust a change that has already succeeded on all hosts. If this hook
-        // is failing now, a later change must be the cause.
+        // Consider the change successful on this host if there are no such signs, and the rollout
+        // has already succeeded on all hosts. If the hook is failing now, a later change is to
+        // blame.
         let is_proven = !was_rolled_back
             && since < rollout.succeeded_index()
             && !is_set_aside
@@ -334,16 +339,16 @@ impl<'a> KnownHook<'a> {
     /// Returns the key of a service instance that failed after the host applied a change. `since`
     /// is the store index just before that change.
     ///
-    /// One change can affect several hooks, and this hook's rollout stops monitoring services when
-    /// it finishes. This function catches failures while the other hooks are still working.
+    /// One change can affect several hooks. This check covers the time when this hook's rollout has
+    /// ended and stopped monitoring services, but other hooks are still applying the change.
     pub(super) fn find_unobserved_loss(&self, since: u64) -> Option<String> {
         let (_, participant) = self.registered?;
 
-        // Blame a failure on this change only if the host still has the files from it. It does if
-        // it applied the change in its latest turn.
+        // Blame a failure on this change only if the host still has the change's files. The host
+        // has them if it applied the change in its latest turn.
         let has_passed_turn = participant.applied_index >= Some(participant.began_index);
-        // It also does if it applied the change earlier, and then gave up its latest turn without
-        // replacing the files.
+        // The files are also intact if the host applied this change, then began another turn, and
+        // went back to waiting without overwriting any file.
         let has_returned_turn = !has_passed_turn
             && participant.state.phase() == Phase::Waiting
             && !participant.has_lost_passed_files
@@ -410,7 +415,8 @@ impl<'a> KnownHook<'a> {
             .active_halt()
             .is_some_and(|halt| halt.view.index > since && !halt.is_of_file);
         // A host that joins during a halt applies the last good values instead of this change.
-        // Report it as `Halted`, so that its retries cannot keep this change pending forever.
+        // Report that host as `Halted`. Otherwise, this change would stay pending for as long as
+        // the host retries those values.
         let has_fallen_back = is_change_halted
             && !has_seen_change
             && rollout

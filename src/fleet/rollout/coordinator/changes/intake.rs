@@ -24,8 +24,8 @@ const FIRST_CHANGE_AGE_MAX: u64 = 10 * 60;
 /// Creates a record for each new change to keys that a hook watches. If a new change overwrites a
 /// change in progress, marks the earlier change as replaced.
 ///
-/// Call this before processing a host's request, so that each record captures the state that the
-/// hooks had before the change.
+/// Call this before processing a host's request. Each record notes which hooks were already failing
+/// before the change, and the request could overwrite that information.
 pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
     state: &mut FleetState,
     observed: &Observations<'_>,
@@ -138,8 +138,8 @@ fn note_replacement(state: &mut FleetState, earlier: &KeyChange, later: &KeyChan
         return;
     }
 
-    // Store the ID of `later` even if another change has already replaced `earlier`. A client that
-    // waits for `earlier` uses this ID to find the change that wrote the current values.
+    // Overwrite the ID of any previous replacement. A client that waits for `earlier` uses this ID
+    // to find the change that wrote the current values.
     record.replacement = Some(Replacement {
         id: later.id,
         since: record.replacement.map_or(later.since, |first| first.since),

@@ -80,8 +80,9 @@ pub(super) fn observe(
     }
 
     // If a change has just finished, record which version of the keys has succeeded on all hosts.
-    // Do it now, because once the next change starts, a single hook that cannot run would block
-    // this update.
+    //
+    // Do this before the next change starts. While a change is in progress, `advance` waits even
+    // for hooks that are unable to run.
     if evidence.has_fresh_reports && state.changes != before.changes {
         baseline::advance(state, observed.hook_reports);
     }

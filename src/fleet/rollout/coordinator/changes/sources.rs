@@ -3,7 +3,7 @@
 //! A host applies such a change in two steps:
 //!
 //! 1. It loads the definition. This step is tracked as if it were a hook named [`SOURCE_NAME`].
-//! 2. It runs the hook. Tracking of the hook begins with the host report that confirms step 1.
+//! 2. It runs the hook. This step is tracked once the host reports that it has loaded the hook.
 
 use super::hooks::FleetHooks;
 use crate::fleet::hook_source::{HookSource, SOURCE_NAME};
@@ -11,8 +11,9 @@ use crate::fleet::rollout::coordinator::history::KeyChange;
 use crate::fleet::rollout::state::ChangeRecord;
 use crate::fleet::rollout::{Group, HookResult, KeyScope};
 
-/// The maximum number of hook definitions tracked per change and host. It keeps a change's record
-/// small even if a `hooks-from` prefix holds many keys that are not hooks.
+/// The maximum number of hook definitions that a change waits for each host to load. The limit
+/// keeps the change's record small even if a `hooks-from` prefix holds many keys that are not
+/// hooks.
 const LOADS_MAX: usize = 256;
 
 impl<'a> FleetHooks<'a> {
@@ -67,8 +68,9 @@ impl<'a> FleetHooks<'a> {
         }
     }
 
-    /// Makes a change's outcome depend on the state hooks whose definitions it has edited. Adds
-    /// each such hook to `record` once its host has loaded the hook from the edited key.
+    /// Adds a requirement to `record`: if the change edits the definition of a state hook, that
+    /// hook must succeed too. A hook is added only after its host has loaded it from the edited
+    /// key.
     pub(super) fn cover_loaded_hooks(self, record: &mut ChangeRecord) {
         let mut loaded = Vec::new();
 

@@ -34,8 +34,8 @@ pub(super) struct Inquiry {
     pub(super) suspects: Vec<Suspect>,
     /// The changes that have been undone, as (change, undo) pairs.
     undone: Vec<(KeyChange, KeyChange)>,
-    /// The store index just before the hook's definition was created, if the search found that
-    /// change. Failures up to this index predate the hook, and are ignored.
+    /// The store index just before the hook's definition was created, or `None` if the search did
+    /// not find its creation. Failures up to this index predate the hook, and are ignored.
     added_after: Option<u64>,
 }
 
@@ -82,14 +82,13 @@ impl<'a> Incident<'a> {
             rollout.succeeded_index()
         };
 
-        // Find the store index at which the hook failed.
         let mut index = halt.view.index;
         if let Some((_, participant)) = hook.registered
             && hook.hook_key().is_some()
             && participant.has_failed_with(&halt.view)
         {
-            // Prefer the host's latest failure. The halt's index is outdated if the hook's
-            // definition was deleted and recreated, and then failed with the same values.
+            // Use the host's latest failure if it is newer than the halt. That happens if the hook
+            // was deleted, was recreated, and failed again with the same values.
             index = index.max(participant.view.index);
         }
 
@@ -140,8 +139,8 @@ impl<'a> Incident<'a> {
         Some(Self {
             hook,
             index: rejected.index,
-            // Blame only writes after `since`. Earlier writes cannot have caused the rejection,
-            // because each write replaces the whole hook definition.
+            // Blame only the writes after `since`. Earlier writes cannot have caused the rejection,
+            // because each write replaces the hook's whole definition.
             baseline: since,
             reason: rejected.explain(),
             is_trusted: hook.report()?.is_source_trusted,
@@ -222,8 +221,10 @@ impl<'a> Incident<'a> {
 
         let mut changes = Vec::new();
         for change in watched.take(CHANGES_MAX) {
-            // Stop at a successful change that this hook has applied. Such a change can be newer
-            // than `self.baseline`, which lags if only some hosts watch the changed keys.
+            // Stop at the newest successful change that this hook has applied.
+            //
+            // That change can be newer than `self.baseline` if only some hosts watch its keys,
+            // because a rollout's baseline is the last success on all hosts.
             let has_succeeded = state
                 .changes
                 .get(&change.id)
@@ -247,25 +248,23 @@ impl<'a> Incident<'a> {
         values.is_some_and(|values| values.before.is_none())
     }
 
-    /// Returns whether this hook is new as of `change`. If so, no earlier change can have caused
-    /// the hook's failure.
+    /// Returns whether `change` introduced this hook. If so, no earlier change can have caused the
+    /// hook's failure.
     fn is_introduced_by(&self, change: &KeyChange) -> bool {
         let Some(values) = self.hook.hook_key().and_then(|key| change.keys.get(key)) else {
             return false;
         };
 
-        // An edited hook also counts as new if it has no recorded success. For example, its
-        // previous definition was rejected, or the edit moved it to another rollout by changing its
-        // first watched key.
+        // Also treat an edited hook as new if it has no recorded success. For example, its previous
+        // definition was rejected, or the edit moved it to another rollout.
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }
 }
 
 impl Inquiry {
-    /// Returns whether a hook's failure at store index `index` is obsolete. It is obsolete if the
-    /// keys at that index include a change that was later undone, or if the hook was later
-    /// recreated.
+    /// Returns whether a hook's failure at store index `index` is obsolete. That is the case if the
+    /// failure happened between a change and its undo, or before the hook was recreated.
     pub(super) fn is_outdated(&self, index: u64) -> bool {
         self.has_undone_change_at(index) || self.added_after >= Some(index)
     }

@@ -31,10 +31,10 @@ pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>) {
     change.covered = all_covered;
 }
 
-/// Returns the store index of the newest keys that had already failed before a change. `since` is
-/// the store index just before that change.
+/// Looks for a failure that predates a change. `since` is the store index just before that change.
 ///
-/// Counts both the failures of `hook` itself and the failure that halted its rollout.
+/// Returns the highest index, up to `since`, at which applying the keys failed. Counts both the
+/// failures of `hook` itself and the failure that halted its rollout.
 fn find_earlier_failure(hook: &KnownHook<'_>, since: u64) -> Option<u64> {
     let mut indices = Vec::new();
 

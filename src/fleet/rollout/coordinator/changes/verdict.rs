@@ -17,12 +17,12 @@ use crate::fleet::rollout::{
     AutomaticUndo, ChangeOutcome, HookResult, HookStage, Supersession, Suspect,
 };
 
-/// The time that a failed hook gets to retry before a change's outcome becomes final. Applies only
-/// if the failure is not blamed on the change.
+/// The time that a failed hook gets to retry before the leader decides a change's outcome. If the
+/// change is blamed for the failure, the leader decides at once.
 const RETRY_GRACE: Duration = Duration::from_secs(3);
 
-/// The time for which a hook may be unable to run before the key change counts as failed. It allows
-/// for a restart or a reconnection.
+/// The time that a key change waits for an unavailable hook to recover, for example by restarting
+/// or reconnecting. After that time, the change counts as failed.
 const RESTART_GRACE: Duration = Duration::from_secs(20);
 
 /// The time after which the coordinator stops waiting for stalled hosts, and decides a key change's
@@ -48,8 +48,8 @@ pub(super) struct Verdict {
     pub(super) exceptions: Vec<HookResult>,
 }
 
-/// A failure of a hook, with its possible causes. The hook failed while applying keys that include
-/// the change whose outcome `Judge` is deciding.
+/// A hook failure that could be due to the change being judged, with all of the failure's possible
+/// causes.
 struct Finding<'a> {
     incident: Incident<'a>,
     suspects: Vec<Suspect>,
@@ -153,9 +153,9 @@ impl<'a> Judge<'a> {
             };
         };
 
-        // A change whose keys were overwritten by `later` normally ends as superseded. But report
-        // it as failed if its bad values are still in place: `later` reverted none of its keys, and
-        // it is still the only suspect for a failure.
+        // Report a failure if this change alone is blamed for breaking a hook, even though `later`
+        // has overwritten some of its keys. The exception is a revert by `later`, which is handled
+        // below.
         if !later.is_reversal && self.is_sole_suspect(findings) {
             return self.describe_failure(results, findings);
         }
@@ -296,8 +296,10 @@ impl<'a> Judge<'a> {
         incidents
     }
 
-    /// Determines what may have caused the hook failure `incident`. Returns `None` if a suspected
-    /// change has since been undone, because the hosts will then try again.
+    /// Lists the possible causes of a hook's failure, and decides whether to blame this change.
+    ///
+    /// Returns `None` if the failure is obsolete: the hook was applying a change that has since
+    /// been undone, so the hook will run again.
     fn examine(&self, covered: &CoveredHooks, incident: Incident<'a>) -> Option<Finding<'a>> {
         let inquiry = incident.inquire(self.fleet.state, self.evidence.observed.history);
         if inquiry.has_undone_change_at(incident.index) {

@@ -38,7 +38,8 @@ impl Answer {
 
 /// Decides whether the queued turn or reboot `id` may begin.
 ///
-/// `is_overdue` lets the requester skip a host ahead of it, for which it has waited too long.
+/// `is_overdue` means that the requester has waited too long for another host to go first. The
+/// requester is then allowed to skip that host.
 pub(in crate::fleet::rollout::coordinator) fn admit(
     state: &mut FleetState,
     evidence: &Evidence<'_>,
@@ -58,14 +59,15 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
         return queue.refuse(id, &Blocker::NewLeader);
     }
 
-    // Update the earlier requests that `id` overtakes. `absent` is set if `id` does so because it
-    // has timed out waiting.
+    // Granting this request overtakes earlier requests, so update their queue entries. `absent` is
+    // set if this request has timed out waiting for another host to go first.
     for ((host, group), is_ready) in queue.list_overtaken(id) {
         update_ticket(state, host, group, |ticket| match absent {
             // Drop a request whose host was free to begin, but did not.
             Some(_) if is_ready => None,
-            // Keep a blocked request, but reset its `overtaken` count. At the limit it would hold
-            // up all later requests, possibly forever if a dead host is blocking it.
+            // Keep a blocked request, but reset its `overtaken` count so that later requests can
+            // still pass it. Otherwise, a request that is blocked by a dead host could hold up the
+            // queue forever.
             Some(_) => Some(Ticket::new(ticket.number)),
             // Count how often the request is overtaken, so that it cannot starve.
             None => Some(Ticket {
@@ -87,17 +89,17 @@ pub(in crate::fleet::rollout::coordinator) fn admit(
     }
 }
 
-/// Marks the host `absent` as skipped, because it has not taken its turn in time. Later requests
-/// then do not have to wait for that host again.
+/// Skips a host that has not taken its turn in time, so that later requests do not wait for it
+/// again. `absent` is the host's name.
 fn skip_absent_host(
     state: &mut FleetState,
     queue: &Queue<'_>,
     granted: WaiterId<'_>,
     absent: &str,
 ) {
-    // Suspend the turn requests that were waiting behind `absent`. Their hosts may be unreachable
-    // too, and each would cost another timeout. A live host repeats its request, and keeps its
-    // place in the queue.
+    // Suspend the turn requests that were waiting behind `absent`. Their hosts could be unreachable
+    // too, and each would then cost another timeout. A reachable host reactivates its request by
+    // repeating it, without losing its place in the queue.
     for (&(host, group), verdict) in &queue.verdicts {
         let is_behind = matches!(verdict, Some(Blocker::Obstacle(Obstacle::Precedence { host })) if host == absent);
         if is_behind && group.is_some() {
@@ -188,8 +190,8 @@ impl<'a> Queue<'a> {
             return true;
         };
 
-        // Wait only if another instance will soon be back. Otherwise waiting would not help, and
-        // refusing would break scripts that rely on drains succeeding.
+        // Delay the drain only if another instance of the service will soon be back. Otherwise let
+        // the drain proceed, because waiting would not help and scripts rely on drains succeeding.
         let is_on_its_way = matches!(
             cause,
             Some(OutCause::Turn { .. } | OutCause::Reboot | OutCause::Resumed)
@@ -234,8 +236,8 @@ impl<'a> Queue<'a> {
                 .is_none_or(|group| groups.insert(group));
             match self.verdicts.get(&rival.id()).and_then(Option::as_ref) {
                 None => passed.push((rival.id(), true)),
-                // Include a blocked request only if it is the first of its rollout, and its blocker
-                // will clear without an operator.
+                // A blocked request counts as overtaken only if it is first in line in its rollout,
+                // and will be unblocked without an operator's help.
                 Some(blocker) if is_first_of_rollout && self.is_transient(blocker) => {
                     passed.push((rival.id(), false))
                 }

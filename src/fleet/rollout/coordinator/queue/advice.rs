@@ -87,14 +87,16 @@ impl Queue<'_> {
         }
     }
 
-    /// Returns a lasting reason for the request `id` to wait, if `blocker` says only that another
-    /// host holds the turn. The lasting reason is that a service would lose its last healthy
-    /// instance.
+    /// Checks whether request `id` must also wait to protect a service's last healthy instance, and
+    /// returns that blocker if so.
+    ///
+    /// Checks only if `blocker` says that the turn is held by a host that keeps failing.
     fn find_hidden_blocker(&self, id: WaiterId<'_>, blocker: &Blocker) -> Option<Blocker> {
         let Blocker::Obstacle(Obstacle::Busy { host: holder, .. }) = blocker else {
             return None;
         };
-        // A wait for the turn is normally brief, but a failing host could take turns forever.
+        // A normal turn ends soon, but endless retries could hide a second blocker from the
+        // operator.
         if !self.keeps_failing(holder) {
             return None;
         }
@@ -126,26 +128,33 @@ impl Queue<'_> {
         match blocker {
             Blocker::FailingFollower { .. } | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,
 
-            // The wait is for the service's other instance, on `host`, to become available.
+            // The waiting host has the last healthy instance of a service. It is waiting for the
+            // instance on `host` to become available.
             Blocker::LastInstance {
                 host,
                 health,
                 cause,
                 ..
             } => {
-                // Expect a short wait if that instance is still announced, or was stopped on
-                // purpose and will soon be forgotten. This holds only if no turn, drain or reboot
-                // (`cause`) has taken it out.
+                // Expect a short wait in two cases:
+                //
+                // - The instance is announced, but does not count as healthy yet.
+                // - The instance was stopped on purpose, so rollouts will soon ignore it.
+                //
+                // Neither case applies if a turn, drain or reboot (`cause`) made the instance
+                // unavailable.
                 let ends_soon =
                     cause.is_none() && (health.is_announced() || *health == Health::Stopped);
                 !ends_soon && (self.keeps_failing(host) || !self.is_progressing(host))
             }
-            // The wait is for `host` to finish its turn or to return to service.
+            // These blockers clear when `host` finishes its turn or returns to service, so they are
+            // stuck only if `host` is making no progress.
             Blocker::Obstacle(Obstacle::Busy { host, .. } | Obstacle::Out { host, .. })
             | Blocker::Canary { host } => !self.is_progressing(host),
 
-            // A service that fails after a change normally recovers or halts the rollout. There is
-            // no halt if it also fails on hosts without the change, so only that case is stuck.
+            // A service has failed after the change. Normally this wait ends, because the service
+            // recovers or the rollout halts. But the rollout does not halt if hosts without the
+            // change are failing too (`is_shared`), so the wait is then stuck.
             Blocker::LostService { host, .. } => {
                 let updated = group.and_then(|group| self.state.participant(host, group));
                 updated.is_some_and(|updated| {

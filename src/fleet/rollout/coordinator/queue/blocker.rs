@@ -8,7 +8,8 @@ use crate::fleet::rollout::{ListedBlocker, Obstacle, OutCause};
 /// The reason why a turn, a reboot or a drain must wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Blocker {
-    /// A reason that older clients also understand, such as a halt or another host's turn.
+    /// A reason such as a halt or another host's turn. Older clients understand only this kind of
+    /// reason.
     Obstacle(Obstacle),
     /// The waiting host has the last healthy instance of `service`, and so must not go down.
     LastInstance {

@@ -29,7 +29,7 @@ pub(super) struct Disruption<'a> {
     /// Whether the affected services were already down before the disruption began.
     pub(super) was_down: bool,
     /// Whether this disruption is allowed to delay unrelated rollouts. With access control on, a
-    /// hook must be authenticated as an enrolled host or as root for that.
+    /// hook is trusted only if it is authenticated as an enrolled host or as root.
     pub(super) is_trusted: bool,
 }
 

@@ -41,8 +41,8 @@ impl<'a> Safety<'a> {
             .or_insert_with(find_loss)
             .clone()?;
 
-        // Despite the service failure, let this host go back to known-good values, unless the
-        // failing host runs those very values.
+        // Let this host go back to known-good values despite the other host's failure. Keep waiting
+        // if the failing host uses the same values, because they could be the cause.
         let wanted = participant.wanted()?;
         let is_undo = rollout.is_known_good(wanted)
             && !rollout
@@ -52,8 +52,10 @@ impl<'a> Safety<'a> {
         (!is_undo).then_some(loss)
     }
 
-    /// Returns a reason to delay the turn `planned`, whose host has priority in the queue because
-    /// of a service failure.
+    /// Checks a host that was moved up the queue because its service was down.
+    ///
+    /// Returns a blocker if the host's services have since recovered, and the change that it wants
+    /// to apply has broken another host.
     fn check_repair(&self, planned: &Disruption<'a>) -> Option<Blocker> {
         let Hook {
             rollout,
@@ -69,11 +71,13 @@ impl<'a> Safety<'a> {
         let wanted = participant.wanted()?;
         let wants_other_values = !participant.has_passed_with(wanted);
 
-        // There is nothing left to repair, so wait if the same change has broken another host.
+        // This host's services are up, so the change is not urgent. Delay the turn if the same
+        // change has broken another host.
         rollout.others(planned.host).find_map(|(host, updated)| {
             let passed = updated.passed.as_ref()?;
-            // Recognize a key change by its values alone, because rendered files can differ between
-            // hosts. For other changes, the files and hook settings must match too (`is_like`).
+            // Check whether `host` has applied the same change. If the change alters key values,
+            // compare only those, because rendered files can differ between hosts. Otherwise, also
+            // compare the files and hook settings (`is_like`).
             let has_change =
                 passed.is_like(wanted) || wants_other_values && passed.has_values_of(wanted);
             let (key, health) = find_doubt(self.state, host, updated)?;

@@ -178,9 +178,8 @@ impl<'a> Queue<'a> {
                     DisruptionKind::Rebooting | DisruptionKind::Returning(Cause::Reboot)
                 )
         };
-        // Decide whether later requests must count this host as out of service. They need not if it
-        // wants to reboot while another host is rebooting, because it keeps serving until the
-        // reboot lock is free.
+        // Do not count this host as out of service while its reboot is queued behind another
+        // reboot. The host keeps serving until the reboot lock is free.
         let reserves_capacity =
             waiter.planned.hook.is_some() || !plan.disruptions.iter().any(is_reboot);
 
@@ -222,9 +221,8 @@ impl<'a> Queue<'a> {
 
     /// Returns the host of an earlier request that must go before `waiter`, if any.
     ///
-    /// `waiter` must have passed the safety checks. The caller must also have added it to
-    /// `plan.disruptions`, because this function rechecks the earlier requests as if `waiter` had
-    /// begun.
+    /// `waiter` must have passed the safety checks. It must also be in `plan.disruptions` already,
+    /// so that this function can test whether it would block an earlier request.
     fn find_precedence(&self, waiter: &Waiter<'a>, plan: &Plan<'a, '_>) -> Option<&'a str> {
         let mut in_other_rollouts = plan
             .ready

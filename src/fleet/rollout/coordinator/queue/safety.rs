@@ -67,7 +67,8 @@ impl<'a> Safety<'a> {
             return Some(Blocker::Obstacle(Obstacle::Rebooting));
         }
 
-        // If the rollout has moved on after this host failed, block a retry of the same change.
+        // Block a retry of a change that failed on this host, if the rollout has continued without
+        // the host.
         let failure = participant.state.failure()?;
         let request = participant.request.as_ref()?;
         // Allow the retry if:
@@ -83,7 +84,9 @@ impl<'a> Safety<'a> {
         failure.set_aside.map(Blocker::SetAside)
     }
 
-    /// Returns why it is unsafe for `waiter` to begin while `disruptions` are in progress, or `None` if it is safe.
+    /// Returns why it is unsafe to grant the turn or reboot that `waiter` requests, or `None` if it
+    /// is safe. `disruptions` lists the turns, failed changes, drains and reboots that can
+    /// currently keep services down.
     pub(super) fn check(
         &self,
         waiter: &Waiter<'a>,
@@ -227,7 +230,8 @@ impl<'a> Safety<'a> {
             return hook.rollout.participants.contains_key(disruption.host);
         }
 
-        // `waiter` wants to reboot. The other host counts only if the two share a rollout.
+        // `waiter` wants to reboot. Count the disrupted host towards the `at-once` limit only if
+        // both hosts take part in the same rollout.
         let has_both = |rollout: &Rollout| {
             [disruption.host, waiter.planned.host]
                 .into_iter()
@@ -242,8 +246,9 @@ impl<'a> Safety<'a> {
         disruption.hook.is_some() && self.state.rollouts.values().any(has_both)
     }
 
-    /// Returns whether the failed hook `broken` could have caused an undetected outage of a service
-    /// that `waiter` would also disrupt.
+    /// Returns whether the failed hook `broken` could have taken a service down without the leader
+    /// noticing. Considers only the services that the queued turn or reboot (`waiter`) would also
+    /// disrupt.
     fn may_hide_outage(&self, broken: &Disruption<'a>, waiter: &Waiter<'a>) -> bool {
         if broken.is_in_rollout_of(&waiter.planned) {
             return broken
@@ -256,7 +261,8 @@ impl<'a> Safety<'a> {
             (Some(failed), Some(wanted)) => !failed.iter().any(|name| wanted.contains(name)),
             (None, _) | (_, None) => false,
         };
-        // The leader can detect an outage only if the service has an announcer.
+        // Check whether the cluster tracks an instance of an affected service on the failed host.
+        // If so, the leader would notice an outage there.
         let is_observed = self
             .state
             .instances_of(broken.host)
@@ -347,8 +353,9 @@ impl<'a> Safety<'a> {
         let is_in_turn = planned
             .hook
             .is_some_and(|hook| hook.participant.has_turn() && !hook.participant.is_broken());
-        // Skip an instance that has no healthy substitute. The load balancer's hook could be
-        // failing for lack of backends, and would then recover only after this turn.
+        // To avoid a deadlock, skip an instance that has no healthy substitute. The load balancer's
+        // hook could be failing because it has no backends left. It would then recover only after
+        // this turn brings the instance back.
         let withdrawn = self
             .state
             .instances_of(planned.host)
@@ -397,8 +404,8 @@ impl<'a> Safety<'a> {
         &self,
         planned: &Disruption<'a>,
     ) -> impl Iterator<Item = (&'a String, &'a ServiceInstance)> {
-        // Skip instances that `planned.host` has already withdrawn for a turn or drain. Making the
-        // host wait would not protect them, because they stay withdrawn until the host proceeds.
+        // Skip instances that the host has already withdrawn for a turn or drain. They are out of
+        // service anyway, and making the host wait would only delay their return.
         let is_out = self.state.is_drained(planned.host)
             || planned
                 .hook
@@ -431,9 +438,10 @@ impl<'a> Safety<'a> {
                     .any(|other| self.takes_out(other, &peer, planned))
         };
 
-        // Check whether the instance with the key `other` can take over the traffic. If known hosts
-        // announce that key, their instances must all pass `is_usable`. A key with an unknown owner
-        // qualifies too, because programs other than oxetcd may announce instances.
+        // Check whether the instance with the key `other` can take over the traffic.
+        //
+        // Accept the key even if no known host announces it, because programs other than oxetcd can
+        // announce instances too.
         let is_substitute = |other: &&String| {
             let goes_down_too = self
                 .state
@@ -461,9 +469,8 @@ impl<'a> Safety<'a> {
     /// Returns whether `key` seems to announce an instance on another host that is still being set
     /// up. Such an instance cannot be relied on to take over traffic.
     fn precedes_first_report(&self, key: &str, planned: &Disruption<'a>) -> bool {
-        // Guess the host's name from the key's segments, such as `w2` in `services/web/w2`. That
-        // host is still being set up if it has not reported the key yet, and is running a hook for
-        // the first time.
+        // Try each segment of the key as a host name, such as `w2` in `services/web/w2`. Look for a
+        // host that has not reported the key yet and is running a hook for the first time.
         key.split('/')
             .filter(|host| *host != planned.host && self.state.instance(host, key).is_none())
             .flat_map(|host| self.state.hooks_of(host))
@@ -472,9 +479,11 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns whether a new hook's first run, or an upcoming retry of that run, may disrupt the
-    /// service instance `peer`. Checking who holds a turn would not show this, because a first run
-    /// can happen without a turn.
+    /// Returns whether the service instance `peer` could be disrupted by the first run of a new
+    /// hook on its host. An upcoming retry of that run counts too, if `planned` belongs to the same
+    /// rollout.
+    ///
+    /// First runs need this separate check, because they can happen without a turn.
     fn is_in_first_run(&self, peer: &Member<'a>, planned: &Disruption<'a>) -> bool {
         self.state.hooks_of(peer.host).any(|(group, participant)| {
             let will_retry = participant.is_broken() && planned.group() == Some(group);
@@ -486,9 +495,10 @@ impl<'a> Safety<'a> {
         })
     }
 
-    /// Returns whether `disruption`, such as a turn or reboot on `peer.host`, makes the service
-    /// instance `peer` unavailable. If so, `planned` cannot rely on `peer` to take over traffic,
-    /// even if `peer` is still announced.
+    /// Returns whether `disruption`, such as a turn or reboot, makes the service instance `peer`
+    /// unavailable. This can be true even while `peer` is still announced.
+    ///
+    /// `planned` is the turn or reboot that would rely on `peer` to take over traffic.
     fn takes_out(
         &self,
         disruption: &Disruption<'a>,
@@ -503,14 +513,18 @@ impl<'a> Safety<'a> {
             .hook
             .is_some_and(|hook| hook.participant.request.is_some())
             && !disruption.is_running();
-        // `planned` goes first if it has a failed change to roll back, which it can retry at any
-        // time. It also goes first if it holds a turn, unless the other hook has failed.
+        // Assume that `planned` runs before `disruption` if either of these holds:
+        //
+        // - The hook of `planned` still has to roll back a failed change, which could start at any
+        //   moment.
+        // - The hook of `planned` already holds a turn, and the hook of `disruption` has not
+        //   failed.
         let goes_first = planned.hook.is_some_and(|hook| {
             hook.participant.is_broken()
                 || hook.participant.has_turn() && disruption.kind != DisruptionKind::Broken
         });
-        // `peer` stays available while its host waits for `planned` to finish. Counting it as
-        // unavailable would make the two hosts wait for each other forever.
+        // Count `peer` as available if its host is waiting for `planned` to finish. Otherwise the
+        // two hosts would wait for each other forever.
         if is_waiting && (goes_first || self.awaits_repair(disruption, planned)) {
             return false;
         }
@@ -518,20 +532,23 @@ impl<'a> Safety<'a> {
         let has_disrupted_peer = disruption
             .hook
             .is_some_and(|hook| hook.participant.disrupted.contains(peer.key));
-        // Look for evidence that the hook really controls `peer`. `affects` alone is a guess: it
-        // assumes that a hook without a `services` setting affects every service on its host.
+        // Look for evidence that `disruption.hook` really controls the service instance `peer`.
+        // `affects` is not enough: it assumes that a hook without a `services` setting affects
+        // every service on its host.
         let is_related = disruption.is_in_rollout_of(planned)
             || disruption.named_services().is_some()
             || has_disrupted_peer;
-        // A failed hook can take `peer` down at any time by retrying its rollback. Count that risk
-        // only if there is such evidence.
+        // A failed (`Broken`) hook can take its services down at any time by retrying its rollback.
+        // Count that as a risk to `peer` only if there is evidence that the hook controls `peer`.
         (disruption.kind != DisruptionKind::Broken || is_related)
             && disruption.affects(peer.key, peer.instance)
     }
 
-    /// Lists the instances of `service` on hosts other than `planned.host`. An instance that was
-    /// reported without authentication is listed only if its host is in the same rollout as
-    /// `planned`. This keeps unauthenticated hosts from delaying other rollouts.
+    /// Lists the instances of `service` on hosts other than `planned.host`.
+    ///
+    /// Skips instances that were reported without authentication, so that a forged report cannot
+    /// delay unrelated rollouts. Such an instance is still listed if `planned` is a turn in a
+    /// rollout that includes the instance's host.
     fn list_peers(
         &self,
         planned: &Disruption<'a>,
@@ -562,16 +579,16 @@ impl<'a> Safety<'a> {
     }
 }
 
-/// Returns whether the health of the service instance `member` matters for the `planned` turn,
-/// drain or reboot. Only instances on other hosts matter.
+/// Returns whether to consider the service instance `member` when deciding if the `planned` turn,
+/// drain or reboot is safe. Only instances on other hosts are considered.
 fn is_peer(member: &Member<'_>, planned: &Disruption<'_>) -> bool {
     let is_in_rollout = || {
         planned
             .hook
             .is_some_and(|hook| hook.rollout.participants.contains_key(member.host))
     };
-    // An instance that was reported without authentication counts only in its host's own rollouts,
-    // so that a forged report cannot delay other rollouts.
+    // Ignore an instance that was reported without authentication, unless its host takes part in
+    // this rollout. Otherwise, a forged report could delay any rollout.
     member.host != planned.host && (!member.instance.is_unproven || is_in_rollout())
 }
 
@@ -593,8 +610,9 @@ fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blo
 
     // Count the hosts that hold a turn, and compare with `at-once`.
     //
-    // If the requester is already down, skip holders that are not running a command or a rollback.
-    // They could be waiting for the requester to recover, which would be a deadlock.
+    // If the requester's services are already down, count only hosts that are running a command or
+    // a rollback. The others could be waiting for those services to recover, so waiting for them
+    // could deadlock.
     let mut holders = others
         .iter()
         .filter(|other| other.is_in_rollout_of(planned) && other.holds_turn())

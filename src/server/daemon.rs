@@ -175,8 +175,8 @@ impl Observed {
 
     /// Waits until the daemon's role or certificate expiry status differs from `known`.
     ///
-    /// The caller must also check for expiry periodically, because on a worker this wakes up only
-    /// when the route to the members changes.
+    /// On a worker, an expired certificate goes unnoticed until the route to the members changes.
+    /// The caller must therefore also check for expiry periodically.
     async fn changed(&mut self, known: &Status, tls: &Tls) {
         loop {
             self.wait_for_update().await;
@@ -338,10 +338,11 @@ async fn check_liveness(condition: &Observed, limit: Duration) -> Result<(), Sta
 struct Status {
     /// A description of the server's role, its leader and the number of members.
     role: String,
-    /// The end of a member's status line: the index, the term and any divergence warning. It
-    /// changes with every write, so a change here waits for the next periodic status update.
+    /// The end of a member's status line: the index, the term and any divergence warning. This part
+    /// is refreshed only periodically, because the index changes with every write.
     progress: String,
-    /// The expiry time of the server's certificate, or `None` if it has not expired.
+    /// The time at which the server's client or peer certificate expired. `None` if neither has
+    /// expired.
     expired: Option<Timestamp>,
     has_leader: bool,
 }

@@ -31,7 +31,8 @@ pub(super) fn inbox(inputs: InputSender, disk: RealDisk, limits: HistoryLimits) 
                         Err(SnapshotError::Storage(error)) if !error.is_missing() => {
                             let _ = inputs.send(DriverInput::DiskFailed(error));
                         }
-                        // Do not treat a missing file as a disk failure, because a newer snapshot may have replaced it.
+                        // Only log the remaining errors. A missing file is not a disk failure,
+                        // because a newer snapshot might have replaced the file.
                         Err(error) => error!(from = %message.from, %error, "snapshot not usable"),
                     });
                     return;

@@ -167,8 +167,8 @@ pub(super) fn is_recorded(prepared: &PreparedMember) -> bool {
         || entries.any(|entry| entry.kind == EntryKind::Command && is_host_change(&entry.data))
 }
 
-/// Fails unless the options explicitly turn managed TLS on or off. Call this for a member whose
-/// cluster uses managed TLS.
+/// Checks that the options explicitly turn managed TLS on or off. Call this only if the cluster
+/// uses managed TLS.
 ///
 /// Without this check, losing the systemd drop-in that sets `-tls` would silently leave the
 /// member's ports unprotected.

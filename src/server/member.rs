@@ -221,14 +221,16 @@ impl Member {
         })
     }
 
-    /// Serves `state`, the progress of a migration from etcd or of a restore, on the peer port.
-    /// Hosts that start later read it there.
+    /// Publishes `state` on the peer port, for hosts that start later. `state` is this host's
+    /// progress in migrating from etcd or restoring a backup.
     pub(super) fn follow_takeover(&mut self, state: watch::Receiver<Bytes>) {
         self.membership.takeover = Some(state);
     }
 
     /// Starts the tasks that publish this member's `-v3-addr` URL and `client_urls` to the cluster.
-    /// A single client URL is not published, because the member list already contains it.
+    ///
+    /// `client_urls` is empty if the member has only one client URL, because the member list
+    /// already contains that URL.
     pub(super) fn announce_urls(&mut self, v3_url: Option<String>, client_urls: Vec<String>) {
         let service = Service::new(self.handle(), V3Limits::default());
         let id = self.identity.id;
@@ -399,7 +401,8 @@ impl Member {
         Ok(())
     }
 
-    /// Consumes a removed or damaged member, and returns its directory, its identity and the list of its peers.
+    /// Ends the requests and closes the listener of a removed or damaged member. Returns what the
+    /// host needs to rejoin or become a standby. The returned list excludes this member.
     pub(super) fn into_remains(self) -> (DataDir, Identity, MemberList) {
         self.end_requests();
         self.listener.close();
@@ -484,8 +487,9 @@ fn peers(
     )
 }
 
-/// Returns the callback with which the leader tracks whether workers are alive. Followers use it to
-/// report which workers they have heard from, and to ask whether a worker has gone silent.
+/// Returns the handler for the requests that followers send to the leader about worker liveness. A
+/// request either lists the workers that have checked in, or asks whether a worker has stopped
+/// checking in.
 fn handle_presence(service: Arc<Service>) -> PresenceHandler {
     Arc::new(move |request| service.handle_presence(request))
 }

@@ -223,7 +223,8 @@ impl Server {
         self.tls.clone()
     }
 
-    /// Subscribes to the server's state: starting, member or standby.
+    /// Subscribes to the server's state (starting, member or standby), for reporting to the service
+    /// manager.
     pub fn condition(&self) -> watch::Receiver<Condition> {
         self.condition.subscribe()
     }
@@ -484,8 +485,8 @@ impl Server {
         Ok(())
     }
 
-    /// Switches the ports to standby mode, in which they redirect requests to the leader and
-    /// forward v3 calls.
+    /// Switches the ports to standby mode, which redirects most client requests to the leader.
+    /// Requests that cannot be redirected, such as gRPC calls, are proxied.
     fn show_standby(&mut self, standby: &Standby) -> Result<(), Failure> {
         forwarding::start(&self.config, &self.tls, &standby.pages, standby.leader());
         self.client.show(standby.client_endpoint())?;

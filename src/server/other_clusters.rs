@@ -187,8 +187,8 @@ impl OtherClusters {
             }
 
             let address = &caller.address;
-            // Joining the other cluster discards this member's data. Check `may_yield` again after
-            // the two requests, because a client might have written a key meanwhile.
+            // Joining the other cluster discards this member's data. Check `may_yield` twice,
+            // because a client might write a key while this member waits for the peer's responses.
             if self.may_yield()
                 && self
                     .wait_for_state(address, PeerState::Member(caller.cluster))
@@ -228,15 +228,18 @@ impl OtherClusters {
         true
     }
 
-    /// Returns whether this member is allowed to abandon its cluster and join another. It must be
-    /// able to authenticate the other cluster, or be configured to trust any peer.
+    /// Returns whether this member is allowed to abandon its cluster and join another.
+    ///
+    /// The member must have founded its cluster alone, and that cluster must still be unused. The
+    /// member must also be able to authenticate the other cluster, or be configured to trust any
+    /// peer.
     fn may_yield(&self) -> bool {
         let config = &self.config;
         let store = &self.handle.applied().store;
-        // Nothing is lost if the cluster has no other member and no client data.
+        // Abandoning this cluster loses nothing if it has no other member and no client data.
         let is_unused = store.members().count() == 1 && !store.is_used();
-        // Respect options such as `-force`, which turn off the search for an existing cluster.
-        // `listen_time` is then `None`.
+        // Stay in this cluster if `listen_time` is `None`, as with `-force`. Such a member is
+        // configured not to look for an existing cluster.
         is_unused
             && self.founding == Some(Founding::Alone)
             && listen_time(config).is_some()

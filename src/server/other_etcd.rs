@@ -10,8 +10,8 @@ use crate::host::Failure;
 use crate::host::systemd::sandbox::DATA_DIRECTORY;
 use crate::wal::find_replaced;
 
-/// The environment variable that names a file listing the data directories of upstream etcd on this
-/// host. `check` uses the list to refuse a start that would leave etcd's data unimported.
+/// The environment variable with the path of a file that the systemd unit writes. The file lists
+/// upstream etcd's data directories on this host.
 const LIST: &str = "OXETCD_OTHERS_LIST";
 
 /// The environment variable that names an upstream etcd's data directory whose data is newer than

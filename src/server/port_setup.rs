@@ -47,7 +47,6 @@ pub(super) fn warn_if_closed(config: &MemberConfig, tls: &Tls) {
     }
 }
 
-/// Binds the client port and the peer port.
 pub(super) async fn reserve_ports(
     config: &MemberConfig,
     sockets: Sockets,

@@ -28,8 +28,8 @@ pub(crate) struct Port {
     flag: &'static str,
     runtime: Handle,
     protocols: Protocols,
-    /// The listener for `-unix-socket`, held here until the port opens. It then serves the same API
-    /// as the port.
+    /// The listener for `-unix-socket`, which serves the same API as the TCP listeners. `show`
+    /// takes it from this field when the port starts accepting connections.
     socket: Option<std::os::unix::net::UnixListener>,
     /// The extra sockets bound for `-v3-addr`, held here until the port opens.
     v3_sockets: Vec<TcpSocket>,
@@ -91,7 +91,7 @@ fn explain_bind(error: &io::Error, flag: &str) -> String {
     }
 
     let bind_flag = match flag.strip_suffix("-addr") {
-        // Suggest `flag` itself, because there is no separate option for its listen address.
+        // These options have no `-bind-addr` counterpart, so suggest the option itself.
         None | Some("-metrics") => flag.to_owned(),
         Some("-v3") => "-bind-addr".to_owned(),
         Some(prefix) => format!("{prefix}-bind-addr"),
@@ -167,8 +167,8 @@ impl Port {
             hides_v2: !etcd3.has_v2,
             hides_gateway: !etcd3.has_gateway,
             ignores_common_names: !etcd3.has_certificate_users,
-            // With managed TLS, a client certificate alone must not make its holder an
-            // administrator, because the handshake does not verify who signed the certificate.
+            // With managed TLS, the handshake accepts a client certificate from any issuer. Merely
+            // presenting a certificate must therefore not grant administrator rights.
             certifies_administrators: config.is_etcd3 && !config.managed.is_on,
             hosts: (!hosts.is_empty()).then(|| hosts.as_slice().into()),
             ..ListenerOptions::default()

@@ -68,8 +68,9 @@ impl Standby {
         }
     }
 
-    /// Creates a temporary standby, which runs while this host's damaged member is being replaced.
-    /// The standby redirects clients to the leader, and never tries to join.
+    /// Creates a temporary standby for a host whose data is damaged. The standby redirects clients
+    /// to the leader while the host rejoins as a new member. The standby itself never tries to
+    /// join.
     ///
     /// `stop` must be the sending half of the channel `policy.stop`.
     pub fn of_damaged(

@@ -80,8 +80,8 @@ struct Record {
     cas: Vec<P256Key>,
     /// MACs, issued by members, that prove that this worker has received the CAs in `cas`.
     ///
-    /// A cluster that is restored from an old backup forgets that the worker has the newer CAs.
-    /// Without this proof, it could reject the worker for having only obsolete ones.
+    /// Members reject a worker unless their records show that it has received a current CA.
+    /// Restoring an old backup can make those records outdated, so members also accept this proof.
     endorsements: BTreeSet<String>,
     /// The id of the last join token used, to detect that the worker was given a new token.
     token: Option<ShortId>,
@@ -246,8 +246,8 @@ impl Enrolment {
     /// Returns the first acceptance or refusal. If no host gives either, returns a refusal that
     /// lists the errors.
     async fn check_in(&self, upstream: &Upstream, members: Vec<Address>) -> Verdict {
-        // If all known members are unresponsive, skip the `-peers` addresses on those members'
-        // hosts, because requests to them would time out too.
+        // If all known members are unresponsive, skip each `-peers` address that has the same host
+        // as a member, because it would time out too.
         let is_stalled = |member| upstream.dialer.is_stalled(member);
         let is_stall = !members.is_empty() && members.iter().all(is_stalled);
         let peers = self.peers.iter().filter(|peer| {
@@ -317,8 +317,9 @@ impl Enrolment {
         let is_due =
             |token: &&JoinToken| self.refusal.borrow().is_some() && cas.contains(&token.claims.ca);
         if let Some(token) = self.token.as_ref().filter(is_due) {
-            // Send the token only to a server certified by the CA that the token names. The
-            // worker's other CAs could derive from a stolen peer secret.
+            // When sending the join token, trust only the CA that the token names. If the peer
+            // secret behind another CA was stolen, the thief could pose as a member and obtain the
+            // token.
             let pinned = Connector::required();
             key.configure(&pinned, name, &[token.claims.ca])
                 .map_err(io::Error::other)?;

@@ -29,7 +29,8 @@ use crate::{bootstrap, limits};
 use enrolment::Enrolment;
 pub(super) use tracker::Tracker;
 
-/// A running worker, which forwards its clients' requests to the members.
+/// A running worker (a "proxy" in etcd's terms), which forwards its clients' requests to the
+/// members.
 pub(super) struct Proxy {
     pub(super) tls: Tls,
     pub(super) route: watch::Receiver<Route>,

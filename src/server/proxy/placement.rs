@@ -58,7 +58,8 @@ impl Placement {
         let is_peer = |address: &Address| peers.iter().any(|peer| peer.is_same_endpoint(address));
         let is_configured = is_peer(&in_use.address);
 
-        // A worker that uses one of its configured `peers` may switch only to another of them.
+        // If the current member is one of the configured `peers`, choose only among those peers.
+        // Otherwise, choose among all members.
         let candidates = in_use
             .listed
             .iter()

@@ -34,7 +34,8 @@ pub(super) struct Polled {
     /// when it has changed. `None` if the polled member is older than 0.4.0.
     pub(super) members_digest: Option<u64>,
     pub(super) has_leader: bool,
-    /// The member's confirmation of a quorum. Members older than 0.4.0 never send one.
+    /// The time at which the member last confirmed that it has a quorum, and the member's store
+    /// index. Always `None` for a member older than 0.4.0.
     pub(super) quorum: Option<Quorum>,
 }
 

@@ -13,8 +13,8 @@ use crate::cluster::Address;
 use crate::membership::client::list_reasons;
 use crate::net::liveness::Freshness;
 
-/// How long a search waits for each further response, once it has an unhealthy member to fall back
-/// on. The limit keeps an unresponsive member from delaying the next health check.
+/// The timeout for each further response, once a search has found an unhealthy member to fall back
+/// on. It keeps an unresponsive member from delaying the next health check.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
 /// The lowest store index of a recovered or restored cluster. A recovery or restore makes the index
@@ -60,7 +60,8 @@ impl<'a> Search<'a> {
 
     /// Returns whether any member of the cluster has responded so far.
     pub(super) fn has_reached_member(&self) -> bool {
-        // A response from a healthy member would already have ended the search.
+        // Checking `unhealthy` is enough, because the search ends as soon as a healthy member
+        // responds.
         self.unhealthy.is_some()
     }
 
@@ -122,8 +123,9 @@ impl<'a> Search<'a> {
 
         // Switch to another cluster only if all members that responded belong to it.
         //
-        // A pinned worker also requires a recovered or restored cluster. It must not switch to an
-        // empty one that a reinstalled host has founded.
+        // If `is_pinned`, also require the high store index that results from a recovery or
+        // restore. This keeps the worker from switching to an empty cluster that a reinstalled host
+        // has founded.
         if let Some(member) = self.foreign.first()
             && self
                 .foreign

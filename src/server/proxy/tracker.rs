@@ -77,12 +77,14 @@ pub(in crate::server) struct Tracker {
     placement: Placement,
     /// The last poll response from the member that currently receives the forwarded requests.
     last: Option<Polled>,
-    /// The time at which a check last found a healthy member, or was allowed to poll the `-peers`
-    /// addresses. Once the cluster has been reached, those polls are limited to one per
-    /// `PEERS_INTERVAL` while any known member seems to be running.
+    /// The time when a healthy member was last found, or a poll of the `-peers` addresses was last
+    /// due. The next poll is due `PEERS_INTERVAL` later.
+    ///
+    /// This rate limit does not apply before the cluster is first reached, or while no known member
+    /// seems to be running.
     members_verified: Instant,
-    /// The reason why enrolment failed. If set, it is reported as the cause when no member is
-    /// usable.
+    /// The reason why this worker's enrolment failed, if it did. When no member is usable, the
+    /// tracker reports this reason instead of its own error.
     pub(super) refusal: Option<watch::Receiver<Option<String>>>,
     /// The sender of the worker's status reports. `None` on a standby, which reports to the
     /// leader's peer port instead.
@@ -245,8 +247,8 @@ impl Tracker {
         self.record(&route);
         self.publish(route, departure);
 
-        // Cache a healthy member's confirmation that the cluster has a quorum. Until it expires,
-        // the worker uses it to respond to the liveness checks of local programs.
+        // Cache the member's confirmation that the cluster has a quorum. The worker answers
+        // liveness checks from local programs with this confirmation until it expires.
         if member.is_healthy() {
             self.upstream.quorum.send_replace(member.quorum);
         }
@@ -396,15 +398,15 @@ impl Tracker {
             return Ok(member);
         }
 
-        // Check whether any known member is still running. Count a stalled connection too, because
-        // polling that member through `-peers` would only time out again.
+        // Check whether any known member is still running. Count a member whose response is overdue
+        // too, because opening more connections to a slow member would only add to its load.
         let is_stalled = |member| self.upstream.dialer.is_stalled(member);
         let members_exist =
             search.has_reached_member() || poller.route.members.iter().any(is_stalled);
         let peers = match &self.leader {
             Some(leader) => list_leader(leader),
-            // Polling `-peers` opens new connections, so obey the rate limit (`asks_peers`) while a
-            // known member is running.
+            // A known member is still running, so skip the `-peers` addresses until their next poll
+            // is due. These polls are rate-limited because each opens new connections.
             None if members_exist && !asks_peers => return search.settle(self.is_pinned).await,
             None => self.peers.clone(),
         };

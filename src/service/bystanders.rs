@@ -34,9 +34,9 @@ impl Bystanders {
         }
 
         let records = by_client.entry(host.clone()).or_default();
-        // Forget the hook's failure when it restarts (`seen` is 0), so that an operator can force a
-        // retry. `etcdctl rollout resume` cannot do that, because it changes only replicated
-        // records.
+        // Forget past failures when the hook restarts (`seen` is 0), so that an operator can force
+        // a retry. `etcdctl rollout resume` has no effect on these records, because they are not
+        // replicated.
         if request.seen == 0 {
             records.rollouts.remove(&group);
         }

@@ -58,8 +58,9 @@ impl Service {
                 cas: tls.cas().iter().map(P256Key::id).collect(),
             },
             replaces: None,
-            // A cluster below version 5 refuses `terms`, so omit them there unless they carry an
-            // expiry. A refusal is better than silently enrolling a client that never expires.
+            // Omit `terms` below cluster version 5, which does not support them. If an expiry was
+            // requested, send them anyway, so that the request fails instead of enrolling a client
+            // that never expires.
             terms: (self.has_key_details() || expiry.is_some()).then_some(Terms {
                 time,
                 expiry,
@@ -82,7 +83,8 @@ impl Service {
         Ok(self.registrar()?.tls.export_cas()?)
     }
 
-    /// Updates a client's enrolment from the certificate that the client presents.
+    /// Records a client's public key and the CAs that the client has received, based on the
+    /// certificate that it presents. Does nothing for a worker.
     pub(crate) async fn record_certificate(
         &self,
         key: KeyId,
@@ -107,7 +109,9 @@ impl Service {
                 .await?;
         }
 
-        // Store a missing public key, and note that a renewed certificate has reached the client.
+        // Save the client's public key, which is needed to renew its certificate. Also record which
+        // CAs the client has received: connecting with a renewed certificate shows that it has the
+        // CAs that the renewal added.
         let is_recorded =
             host.details.public_key.is_some() && endorsers.is_disjoint(&host.details.undelivered);
         if !is_recorded && self.has_key_details() {

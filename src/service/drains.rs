@@ -20,8 +20,8 @@ use crate::membership::reports::Reports;
 /// runs. On a timeout the drain proceeds, and the leader adds the services later.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The maximum time for which a member retries a blocked drain with `DrainMode::Wait`. It must stay
-/// well below 30 s, which is the request timeout of older clients.
+/// The maximum time that `DrainMode::Wait` waits for a drain to be granted. Keep it well below the
+/// 30 s request timeout of older clients.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -174,7 +174,9 @@ impl Service {
         self.change_records(&change).await
     }
 
-    /// Lists the services that `host` last reported, for inclusion in a drain or similar request.
+    /// Lists the services that `host` last reported, to be included in a drain, reboot or rollout
+    /// request. Services whose announcer is not running are listed only if `with_stopped` is set.
+    ///
     /// The list is empty if the cluster has a rollout coordinator (from cluster version 6 on).
     pub(super) fn list_reported_services(
         &self,

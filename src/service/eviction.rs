@@ -58,8 +58,9 @@ impl Service {
         Ok(())
     }
 
-    /// Periodically removes the rollout and drain records of revoked hosts and of clients, while
-    /// this member is the leader. Returns immediately if managed TLS is off.
+    /// Periodically removes the rollout and drain records of revoked hosts, and removes clients
+    /// from rollouts. Acts only while this member is the leader. Returns immediately if managed TLS
+    /// is off.
     pub(crate) async fn keep_evicting(self: Arc<Self>) {
         let mut failures = RepeatFilter::default();
         while self.registrar.is_some() {
@@ -100,11 +101,13 @@ impl Service {
 
             for (host, _) in hooks {
                 if is_revoked(&store, host) {
-                    // Records outlive a revocation if it was interrupted, raced with the host's
-                    // last request, or was made by oxetcd 0.2.0.
+                    // Remove this host's leftover rollout records. A revocation leaves records
+                    // behind if it was interrupted, raced with the host's last request, or was made
+                    // by oxetcd 0.2.0.
                     revoked.insert(host.clone());
                 } else if is_bystander(&store, host) {
-                    // This is a client, which takes no turns. oxetcd 0.2.0 registered it anyway.
+                    // Remove this client from the rollout. Clients take no turns, but oxetcd 0.2.0
+                    // let them register.
                     changes.push(Change::Step {
                         group: group.clone(),
                         host: host.clone(),
@@ -129,8 +132,9 @@ impl Service {
             self.change_records(change).await?;
         }
 
-        // Free the reboot lock if a revoked worker holds it. Skip other holders: they do not lock
-        // under an enrolled name, so a match with a revoked name would prove nothing.
+        // Free the reboot lock if a revoked worker holds it. Only workers take the lock under the
+        // name with which they enrolled. Any other holder could match a revoked name by
+        // coincidence.
         let is_revoked_worker = |holder: &RebootHolder| {
             holder.is_worker
                 && holder

@@ -103,8 +103,9 @@ fn find_progress(
         let mut behind = list_followers(store, &sender, &heard.report, is_behind);
         behind.retain(|follower| follower.follows(store, query.api, &query.key));
 
-        // If the change's index is unknown, believe a hook that reports being up to date. The
-        // fallback, `query.index`, can be too high for the hook ever to reach.
+        // If the index of the key's last change is unknown, do not wait for hooks that report being
+        // up to date. They might never reach the fallback, `query.index`, which also counts writes
+        // to keys that they do not watch.
         if changed_at.is_none() {
             behind.retain(|follower| !follower.is_idle);
         }

@@ -83,7 +83,8 @@ impl Service {
     pub(crate) fn check_peers(&self, own_name: &str, tls: &Connector) -> Result<(), ChangeRefusal> {
         let store = self.applied().store.clone();
 
-        // Accept loopback without TLS, because members authenticate each other by key, and the traffic stays on this host.
+        // Accept a loopback peer without a verified certificate. The traffic stays on this host,
+        // and members still authenticate each other with signatures.
         let is_safe = |peer: Address| peer.is_loopback() || tls.is_verifying(&peer);
         for other in store.members().filter(|other| other.name != own_name) {
             if !Address::parse(&other.peer_url).is_ok_and(is_safe) {
@@ -96,7 +97,8 @@ impl Service {
         Ok(())
     }
 
-    /// Returns the keyspace (v2 or v3) that an operation such as an apply or an undo affects.
+    /// Returns the keyspace (v2 or v3) that the operation affects. Returns `None` for an undo of a
+    /// change that is unknown or touched no keys.
     pub(crate) fn find_changed_keyspace(&self, order: &HistoryOperation) -> Option<Api> {
         let store = self.applied().store.clone();
         store.find_changed_keyspace(order)
@@ -125,7 +127,7 @@ impl Service {
         let command = Arc::new(command);
 
         for attempt in 0..=ATTEMPTS_MAX {
-            // If an earlier attempt has succeeded, the store has its result.
+            // Look for a stored result first, in case an earlier attempt has already succeeded.
             let command = Arc::clone(&command);
             let trial = self.search(move |store| match store.find_order_result(command.token) {
                 // Validate before proposing, to keep a refused command out of the Raft log.

@@ -385,9 +385,9 @@ impl Service {
                 return self.enrol(application).await.map(|()| None);
             }
             Err(error) => {
-                // `Unprotected` means that access control is off, so every enrolled host is
-                // refused. Still record that this host is alive, or another host could take over
-                // its name.
+                // If the host is refused because access control is off (`Unprotected`), still
+                // record that it is alive. The host is not at fault, so it must not lose its name
+                // to another host.
                 if matches!(error, HostError::Unprotected) {
                     self.registrar()?.note_check_in(*key);
                 }
@@ -442,9 +442,9 @@ impl Service {
         let tls = &self.registrar()?.tls;
 
         let found = self.find_host(key);
-        // The enrolment may list only obsolete CAs, for example after restoring a backup from
-        // before a secret rotation. Still accept the host if it can prove that a member has given
-        // it a current CA. Its endorsements are that proof.
+        // The stored enrolment might list no current CA, for example because a backup from before a
+        // secret rotation was restored. Accept the host anyway if its request proves that it has
+        // received a current CA. The proof is a MAC from `endorse`.
         if let Err(HostError::LacksCa(_)) = found
             && let Ok((name, known)) = self.hosts().find(key)
         {
@@ -456,17 +456,19 @@ impl Service {
         found
     }
 
-    /// Returns *endorsements*, with which a host can later prove that it was given the current CAs.
-    /// The host needs them if its enrolment lists only obsolete CAs, for example after a restore.
+    /// Returns proofs that the host with `key` has received the cluster's CAs. Each proof is a MAC
+    /// of `key`, and there is one for each peer secret.
     ///
-    /// There is one endorsement per peer secret: a MAC of `key`, computed with that secret.
+    /// The proofs let the cluster accept the host even if its stored enrolment lists only obsolete
+    /// CAs, for example after a restore from backup.
     pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {
         self.registrar()
             .map(|registrar| registrar.tls.endorse(key))
             .unwrap_or_default()
     }
 
-    /// Validates a join token that an enrolled host presents. The token with which the host enrolled always passes.
+    /// Validates the join token that an already enrolled host sends when it checks in with the
+    /// cluster. Always accepts the token with which the host originally enrolled.
     fn check_new_token(&self, text: &str, known: &Enrolment) -> Result<(), HostError> {
         if Some(JoinToken::parse(text)?.claims.id) == known.token {
             return Ok(());

@@ -68,10 +68,10 @@ impl Service {
             };
             let Some((check, redaction)) = permit else {
                 let rules = self.applied().store.access_hash();
-                // If the access rules changed since the last attempt, the denial could be wrong:
-                // under rules that allowed anonymous writes, the credentials were not checked.
-                // Return that attempt's `RulesChanged` error, so that the client resends the
-                // request.
+                // If the access rules have changed since the previous attempt, return
+                // `RulesChanged` instead of `Denied`. The client then resends the request, and its
+                // credentials get checked. That check could have been skipped while the old rules
+                // allowed anonymous writes.
                 let outdated = outdated.filter(|(earlier, _)| *earlier != rules);
                 return Err(outdated.map_or(ServiceError::Denied, |(_, error)| error.into()));
             };
@@ -100,8 +100,9 @@ impl Service {
                         clock: self.clock(),
                     });
                 }
-                // The entry became outdated in flight: the access rules changed, or the history
-                // began to track the key and now needs an author. Authorize and propose it again.
+                // Retry, because the store changed between authorizing the write and applying it.
+                // For example, the access rules changed, or the audit log began to track the key,
+                // so the write must now name its author.
                 Err(error) if error.code == Code::RulesChanged && attempt < ATTEMPTS_MAX => {
                     attempt += 1;
                     outdated = Some((check.rules, error));

@@ -61,8 +61,8 @@ impl Uses {
             } else {
                 CLIENT_PERIOD
             };
-            // Start periods at the same time for all hosts, so that their updates can share one log
-            // entry.
+            // Compare the times rounded down to a multiple of `period`. The updates of many hosts
+            // then become due together, and can share one log entry.
             let is_in_new_period = host
                 .details
                 .last_used

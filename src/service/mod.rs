@@ -108,7 +108,8 @@ pub(crate) enum ServiceError {
     /// A change of users or roles was refused, for example because the user does not exist.
     #[error("{0}")]
     Access(access::Refusal),
-    /// The cluster did not confirm the operation.
+    /// The request got no result, for example because there is no leader or the request timed out.
+    /// Depending on the cause, a write can still take effect.
     #[error("cluster unavailable: {0:?}")]
     Unavailable(Refused),
 }
@@ -134,8 +135,8 @@ impl Clock {
         let mut zero = applied.store.wall_clock_zero();
         if zero == WallTime::default() {
             // Estimate the wall time at which the cluster's clock read zero, so that TTL deadlines
-            // can be shown as dates. A migrated store lacks that time until the leader has seen a
-            // key with a TTL.
+            // can be shown as dates. If that time was not recorded when the cluster was created, it
+            // stays unset until a TTL or lease exists.
             let wall = crate::consensus::wall_clock().as_nanos();
             zero = WallTime::from_nanos(wall.saturating_sub(now.as_nanos()));
         }

@@ -12,10 +12,10 @@ use crate::fleet::rollout::{Condition, Group, Obstacle, Refusal, Request, Rollou
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
-/// The cap on how long a daemon must be silent before it is presumed to have exited. Another daemon
-/// with the same host name may then use its rollout turn.
+/// The longest time to wait for a silent daemon that holds a rollout turn. After this time, another
+/// daemon with the same host name can take over the turn.
 ///
-/// The cap applies only to requests that take no service down.
+/// This limit applies only if the second daemon's request cannot take a service down.
 const HARMLESS_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The allowance for clock skew and delays when comparing a daemon's start time with the time at
@@ -103,8 +103,9 @@ pub(super) async fn fence_copies(
 
     let is_other = |holder: &u64| host.instance.is_none_or(|sender| sender.id != *holder);
     let Some(holder) = hook.and_then(|hook| hook.holder).filter(is_other) else {
-        // No other daemon is known to hold the turn. If one gets it right after this check, the
-        // host's record changes, and this request is rejected as outdated.
+        // Allow the request, because no other daemon is known to hold the turn. This is safe even
+        // if another daemon gets the turn right after this check. That updates the host's rollout
+        // record, and requests based on the old record are rejected as outdated.
         return Ok(None);
     };
 
@@ -112,31 +113,33 @@ pub(super) async fn fence_copies(
     // be silent before it is presumed to have exited.
     let uptime = host.instance.map_or(Duration::ZERO, |sender| sender.uptime);
     let required_silence = match condition {
-        // A sender with an unfinished change on disk is most likely `holder` after a restart, so
-        // require the shortest silence.
+        // A sender with an unfinished change on disk is most likely `holder` after a restart. Wait
+        // only for the minimum time that `has_ended` always enforces.
         Some(Condition::Unfinished) => Duration::ZERO,
-        // If the sender is `holder` after a restart, `holder` has been silent since the sender
-        // started.
+        // Require silence for the sender's whole uptime. If both daemons ran at the same time, the
+        // sender is a clone, not a restart of `holder`.
         Some(Condition::Working) => uptime,
-        // These requests take no service down, so cap the wait. Otherwise one late message from
-        // `holder` could block the sender indefinitely.
+        // Cap the required silence, because a first run or a status report takes no service down.
+        // The uptime grows as fast as the silence, so an uncapped wait might never end.
         Some(Condition::New) | None => uptime.min(HARMLESS_WAIT_MAX),
     };
 
-    // Make the sender wait while the daemon that holds the turn might be alive.
+    // Make the sender wait while `holder` might be alive.
     //
-    // A known clone (`is_working_copy`) waits even after that daemon has exited, because the hook's
-    // command might still be running on the other machine.
+    // If the host is known to have a clone (`is_working_copy`), make the sender wait even after
+    // `holder` has exited. A hook's command can outlive the daemon, so it might still be running on
+    // the other machine.
     if is_working_copy || !reports.has_ended(name, holder, required_silence).await {
         return Ok(Some(wait_for_namesake(name, &request.step)));
     }
 
-    // The daemon that held the turn has exited. Check whether the sender could be a clone, rather
-    // than the same daemon after a restart.
+    // The daemon that held the turn has exited. This request comes either from that host after a
+    // restart, or from a clone with the same host name. Check whether a clone is possible.
     let has_copies = reports
         .had_copy(name, holder)
         .unwrap_or_else(|| reports.is_contested(name) || predates_turn(store, group, name, uptime));
-    // Allow a possible clone only to continue or end a change that it has already begun.
+    // If the sender could be a clone, refuse its request, unless the request continues or ends a
+    // change that the sender has already begun.
     if has_copies && !comes_from_turn(request) {
         return Err(Refusal::Copied(name.clone()));
     }
@@ -158,8 +161,8 @@ fn wait_for_namesake(name: &str, step: &RolloutStep) -> Verdict {
     }
 }
 
-/// Returns whether a hook's rollout request continues a change that the hook has already begun, or
-/// reports the result of that change.
+/// Returns whether `request` belongs to a rollout turn that the hook has already begun. Such a
+/// request either resumes an unfinished change or reports its result.
 fn comes_from_turn(request: &Request) -> bool {
     match request.step {
         RolloutStep::Ask { condition, .. } => condition == Condition::Unfinished,
@@ -169,8 +172,11 @@ fn comes_from_turn(request: &Request) -> bool {
     }
 }
 
-/// Returns whether a daemon with this `uptime` was already running when host `name` got its rollout
-/// turn. If a different daemon got that turn, the two ran at once, which suggests a cloned host.
+/// Returns whether the requesting daemon, which has run for `uptime`, started before host `name`
+/// got its rollout turn.
+///
+/// If the turn went to another daemon, two daemons were using that host name at once. This suggests
+/// a cloned host.
 fn predates_turn(store: &Store, group: &Group, name: &str, uptime: Duration) -> bool {
     // Read the turn's start time from the store, because host reports are lost if all members
     // restart.

@@ -323,8 +323,9 @@ fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
 
 /// Removes results that would list the same hook twice for a host.
 ///
-/// A hook that is defined in a key can have one result for loading its definition (`hooks-from`),
-/// and one for running it. A successful load is hidden if there is also a run.
+/// A hook that is defined in a key (`hooks-from`) can have two results: one for loading its
+/// definition, and one for running the hook. If both exist and the loading succeeded, only the
+/// second is kept.
 fn hide_redundant_loads(results: &mut Vec<HookResult>) {
     let hooks: BTreeSet<(String, String)> = results
         .iter()

@@ -189,8 +189,9 @@ fn find_reported(
     let hook = hooks.find(|hook| hook.name == group.hook)?;
     let mut output = hook.failure.as_ref()?.output.clone();
 
-    // Restrict the output to root if the halt came from an unauthenticated request. Other users get
-    // access by being able to read the hook's keys, and a forged request could name any keys.
+    // Show the output only to root if the failure was reported without authentication. Other users'
+    // access depends on which keys the hook watches, and a forged report could lie about those
+    // keys.
     output.is_for_readers &= halt.is_proven;
     (output.state == halt.state).then_some(output)
 }

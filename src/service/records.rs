@@ -26,8 +26,8 @@ use crate::store::Store;
 use crate::store::codec::encode_record_change;
 use crate::util::tick::wait_for_tick;
 
-/// The interval at which a request that waits for drain changes checks that the cluster still has a
-/// leader.
+/// The interval between leader checks during a long poll for drain changes. The poll ends early if
+/// this member knows of no leader.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 impl Service {
@@ -117,17 +117,17 @@ impl Service {
         let has_ended = || {
             let applied = self.applied();
             let records = applied.store.records();
-            // If `after` is below this range, a drain has changed. It can be above the range after
-            // a restore from a backup, which must end the wait too.
+            // Stop waiting if a drain has changed since revision `after`. Also stop if `after` is
+            // in the future, which can happen after a restore from backup.
             let unchanged_revisions = records.drain_revision().max(1)..=records.revision();
             !unchanged_revisions.contains(&after) || applied.raft_status.leader.is_none()
         };
 
         if !has_ended() {
             let _ = tokio::time::timeout(limit, async {
-                // Many requests may be waiting here. Take a lock, so that only the oldest one keeps
-                // checking `has_ended`. This does not delay the others: any change that they wait
-                // for also makes the oldest request return and release the lock.
+                // Take a lock, so that only the oldest of the waiting requests polls `has_ended`.
+                // The others are not delayed, because any change that ends their wait also ends the
+                // oldest request's wait.
                 let _poller = self.drain_poller.lock().await;
                 let mut records = self.handle.watch_records();
                 while !has_ended() {
@@ -182,8 +182,9 @@ impl Service {
                 Api::V3 => store.keyspace().revision().unsigned_abs(),
             });
 
-            // Refuse the request if the hook might have missed keys for lack of read permission. A
-            // failure report is exempt.
+            // Refuse the request if the hook might have missed keys for lack of read permission.
+            // Its incomplete copy would look like a change of the keys, and could wrongly end a
+            // halt. Skip this check for a failure report, so that the failure is still recorded.
             let gap = view.gap.take();
             if !is_failure && let Some(gap) = gap {
                 let is_fully_readable = |key: &str| {
@@ -193,8 +194,9 @@ impl Service {
                 };
                 for key in keys.iter().filter(|key| !is_fully_readable(key)) {
                     check_gap(&store, group.api, key, gap)?;
-                    // A hook with several keys reports one `gap` for all of them, so `gap` might
-                    // describe another key. Check both `key` itself and its descendants.
+                    // A hook that watches several keys reports only one `gap` for all of them.
+                    // Assume the worst for each key: that the hook could read neither the key nor
+                    // its descendants.
                     if keys.len() > 1 {
                         check_gap(&store, group.api, key, Gap::Key)?;
                         check_gap(&store, group.api, key, Gap::Below)?;
@@ -248,8 +250,10 @@ impl Service {
         Ok(response)
     }
 
-    /// Adds the queue status of a hook or reboot to `response`. `reads_all` says whether the caller
-    /// is allowed to read all of the hook's keys.
+    /// Adds the queue status of a hook or reboot to `response`.
+    ///
+    /// `reads_all` means that the caller is allowed to read all of the hook's keys. Only then does
+    /// the status say which version of the keys last worked.
     pub(super) fn add_queue_status(
         &self,
         response: &mut Response,
@@ -263,8 +267,9 @@ impl Service {
             .to_queue(&|below| store.list_announced(below))
             .queue_status(host, group);
 
-        // Make the reported place in the queue agree with the verdict, even if the queue has moved
-        // since. The host's next long poll corrects an outdated place at once.
+        // Keep `place` consistent with a `Wait` verdict, even if the queue has advanced since the
+        // verdict was made. If `place` is outdated as a result, the host's next long poll corrects
+        // it at once.
         if let Verdict::Wait(obstacle) = &response.verdict
             && !matches!(obstacle, Obstacle::Busy { namesake: true, .. })
         {
@@ -388,7 +393,8 @@ impl Service {
         let written = self.handle.write_encoded(encode_record_change(change));
         let verdict = match written.await?.result {
             Ok(_) => Verdict::Accepted,
-            // The cluster has reached version 6 during this write.
+            // The cluster was upgraded to version 6 during this write, and now refuses direct
+            // changes. Return `None`, so that the caller sends the change to the coordinator.
             Err(_) if self.applied().store.has_coordinator() => return Ok(None),
             // The change was refused although the dry run (`try_record_change`) accepted it. Report
             // `Outdated`, so that the caller retries. The next dry run then returns the reason for
@@ -419,10 +425,10 @@ pub(super) fn to_origin(store: &Store, caller: &Principal, services: &[String]) 
     }
 }
 
-/// Normalizes the key lists in `hook` before they are written to the Raft log.
+/// Prepares `hook` for the Raft log, by deduplicating its watched keys and capping its list of
+/// template keys.
 ///
-/// Takes the service keys out of `hook.services` and returns them, because the Raft log stores them
-/// in `StepOrigin` instead.
+/// Also takes `hook.services` and returns it, for the caller to store in `StepOrigin`.
 fn normalize(hook: &mut HookFacts, group: &Group) -> Vec<String> {
     hook.keys.retain(|key| *key != group.key);
     hook.keys.sort();

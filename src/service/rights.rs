@@ -130,8 +130,10 @@ fn may_transact(rules: &Rules, caller: Subject<'_>, transaction: &Transaction) -
         && steps.all(|step| may(need(step), step.path()))
 }
 
-/// Returns the permission that a single-key command needs, and a condition to recheck when the
-/// command is applied. Returns `None` for other commands.
+/// Returns the permission that a single-key command needs, or `None` for other commands.
+///
+/// Also returns the kind of node that must not exist at the key when the command is applied,
+/// because that kind would need a different permission.
 fn needed(command: &Command, is_directory: bool) -> Option<(Need, Absent)> {
     Some(match command {
         // To set a TTL on a directory, require write access to its whole subtree, because the
@@ -140,8 +142,8 @@ fn needed(command: &Command, is_directory: bool) -> Option<(Need, Absent)> {
             if is_directory {
                 (Need::WriteBelow, Absent::Nothing)
             } else {
-                // A concurrent write may turn the key into a directory. The command must then fail,
-                // because `Need::Write` is no longer enough.
+                // Use `Absent::Directory` to make the command fail if a concurrent write turns the
+                // key into a directory. `Need::Write` would then no longer be enough.
                 (Need::Write, Absent::Directory)
             }
         }

@@ -13,8 +13,10 @@ use crate::fleet::report::table::HeardReport;
 use crate::fleet::rollout::{Gap, Group, ListedRollout, Obstacle, Overview, Refusal, StepTrust};
 use crate::store::{Path, Store};
 
-/// Lists the rollouts that the caller may see. `prefixes` are the key prefixes that the caller has
-/// asked about.
+/// Lists the rollouts that the caller is allowed to see.
+///
+/// A rollout is visible if the caller can read one of its keys. It is also visible if its keys
+/// overlap one of the requested `prefixes`, and the caller can read below that prefix.
 pub(super) fn list_visible(
     store: &Store,
     caller: &Principal,
@@ -27,8 +29,6 @@ pub(super) fn list_visible(
             .iter()
             .filter(|(api, key)| may_read_below(store, caller, *api, key)),
     );
-    // Keep a rollout if the caller may read one of its keys, or if its keys overlap a prefix in
-    // `readable`.
     overview.rollouts.retain(|rollout| {
         rollout
             .keys
@@ -74,7 +74,8 @@ pub(super) fn list_visible(
 pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&mut String>) {
     texts.retain(|text| text.contains('/'));
 
-    // Mask longer keys first. Masking `/a/b` first would leave part of `/a/bc` visible.
+    // Mask longer keys first, because one key can be a prefix of another. Otherwise, masking
+    // `/web/10.0.0.1` would turn `/web/10.0.0.123` into `/web/*23`.
     let hosts = store
         .records()
         .table()
@@ -89,7 +90,8 @@ pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&
         let key = format!("/{key}");
         let (directory, name) = key.rsplit_once('/').unwrap_or_default();
         let is_readable = |api| may_use_key(store, caller, Permission::Read, api, &key);
-        // A key that ends in the host's name needs no mask, because the rollout shows host names.
+        // Leave the key visible if it ends in the host's name, because the caller can see host
+        // names anyway.
         if name == host || is_readable(Api::V2) || is_readable(Api::V3) {
             continue;
         }
@@ -232,16 +234,19 @@ pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Prin
     let report = &heard.report;
     let is_open = !store.access().enabled;
 
-    // Trust the role `Member`, because only a member can submit such a report. This includes a
-    // member that has since been removed, so that the cluster still notices if it goes silent.
+    // Trust a report with the role `Member`, because other hosts cannot submit that role. Keep
+    // trusting it after the member is removed, so that the cluster still notices if that host stops
+    // reporting.
     if report.role == Role::Member {
         return Some(Principal::Root);
     }
 
     if let Some(host) = store.hosts().get(&report.name) {
-        // With access control on, reject an unauthenticated report, which must predate the host's
-        // enrolment. Accept `is_proven == None`: members of older releases authenticate the host,
-        // but do not set this field.
+        // With access control on, reject an unauthenticated report, because it was sent before this
+        // host enrolled.
+        //
+        // `is_proven == None` counts as authenticated. Members of older releases authenticate the
+        // host, but do not set the field.
         let is_own = is_open || heard.is_proven != Some(false);
         let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
         let identity = Arc::new(host.enrolment.identity.clone());
@@ -266,11 +271,11 @@ pub(super) fn may_read_drains(store: &Store, caller: &Principal) -> bool {
     !store.access().enabled || store.access().allows(caller, Need::ChangeCluster, "")
 }
 
-/// Fails if a host's copy of the keys may be incomplete or stale because of missing read
-/// permissions. `gap` says what the host could not read or watch.
+/// Fails if a host lacks read permissions, and its copy of the keys could therefore be incomplete
+/// or stale. `gap` says what the host could not read or watch.
 ///
-/// A halted rollout resumes when a host reports changed values. An incomplete or stale copy would
-/// look like such a change, and would wrongly end the halt.
+/// The cluster would mistake such a copy for a change to the keys, and would wrongly resume a
+/// halted rollout.
 pub(super) fn check_gap(store: &Store, api: Api, key: &str, gap: Gap) -> Result<(), Refusal> {
     let keyspace = store.keyspace();
     let below = format!("{}/", key.trim_end_matches('/'));

@@ -36,10 +36,10 @@ pub(super) fn bound_source_keys(labels: &mut Vec<String>) {
 
 impl Service {
     /// Lists the keys that hooks use as templates. For each key, names one hook that uses it, and
-    /// that hook's host. Omits keys that the caller may not read.
+    /// that hook's host. Omits keys that the caller is not allowed to read.
     ///
-    /// With access control, only reports from an authenticated host or root count. A false report
-    /// that a key is a template could make `etcdctl apply` refuse a change.
+    /// With access control on, trusts only reports from an authenticated host or root. A false
+    /// report that a key is a template could make `etcdctl apply` refuse a change.
     pub(crate) fn list_template_uses(
         &self,
         caller: &Principal,

@@ -19,24 +19,26 @@ const EVALUATION_PAUSE: Duration = Duration::from_millis(10);
 /// Polling is needed because a service announcement can unblock a host without changing any record.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The delay before a waiting host is told that no turn blocks it, but another host is next.
+/// The delay before a waiting host is told that its status has changed from `Blocked` to
+/// `Preceded`. `Preceded` means that a turn is free, but another host is ahead in the queue.
 ///
 /// That status normally lasts only for the moment between two turns. Reporting it at once would
 /// wake all waiting hosts after every turn.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
-/// The interval at which a member checks whether a long-polling hook should resend its last rollout
-/// request, for example because the access rules have changed.
+/// How often a member checks whether to end a hook's long poll, for example because the access
+/// rules have changed. Ending the poll makes the hook resend its last rollout request.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The delay per open long poll that spreads out the hooks' requests after a rollout has changed.
+/// The delay that each open long poll on this member adds before a waiting hook resends its rollout
+/// request. This limits the total rate of requests: with 200 open polls, each hook waits at least
+/// 60 s.
 ///
-/// For example, with 200 open polls, a hook whose own record is unchanged stays in its poll for at
-/// least 60 s before it is prompted to resend its request.
+/// The delay applies only if the rollout state has changed, but the hook's own record has not.
 const STEP_SPACING: Duration = Duration::from_millis(300);
 
-/// The pending long polls with which hooks and reboots wait for their turn. The list needs no size
-/// limit, because the HTTP listener already limits the number of requests.
+/// The open long polls of hosts that are waiting for their turn to apply a change or to reboot. The
+/// list needs no size limit, because the HTTP listener already limits the number of requests.
 #[derive(Default)]
 pub(super) struct TurnWatchers {
     watchers: Mutex<Vec<TurnWatcher>>,
@@ -46,8 +48,8 @@ pub(super) struct TurnWatchers {
 struct TurnWatcher {
     host: String,
     watch: TurnWatch,
-    /// The queued request that must go before this host's request, and since when it has blocked
-    /// this host. `PRECEDENCE_DELAY` is measured from that time.
+    /// The host that is ahead of this one in the queue, and the time at which it was first seen
+    /// there. `PRECEDENCE_DELAY` is measured from that time.
     preceded: Option<(Obstacle, Instant)>,
     response: Option<oneshot::Sender<QueueStatus>>,
 }
@@ -64,7 +66,8 @@ impl TurnWatchers {
             .iter_mut()
             .find(|watcher| watcher.is_continued_by(&host, &watch));
         if let Some(watcher) = lapsed {
-            // No status change was missed between the polls: it would have removed the watcher.
+            // Reuse is safe. If the status had changed between the two polls,
+            // `update_turn_watchers` would have removed this watcher.
             watcher.response = Some(response);
         } else {
             watchers.push(TurnWatcher {
@@ -84,7 +87,8 @@ impl TurnWatchers {
 }
 
 impl TurnWatcher {
-    /// Returns whether `watch` repeats this watcher's long poll, which has timed out.
+    /// Returns whether this watcher's long poll has timed out, and `watch` is the same request from
+    /// the same host.
     fn is_continued_by(&self, host: &str, watch: &TurnWatch) -> bool {
         self.host == host
             && self.watch.group == watch.group
@@ -125,7 +129,8 @@ impl Service {
     /// Serves a long poll: waits until the queue status of a hook or reboot differs from
     /// `watch.known`, and returns the new status.
     ///
-    /// Returns `watch.known` if `limit` elapses, or earlier to make the hook resend its request.
+    /// Returns the unchanged status after `limit`. Also returns it early if the hook should resend
+    /// its rollout request, for example because the access rules have changed.
     pub(crate) async fn wait_for_turn(
         &self,
         host: String,
@@ -170,8 +175,9 @@ impl Service {
                 continue;
             }
 
-            // The records have changed. If this hook's own record has not, wait longer the more
-            // polls are open, to spread the load.
+            // A rollout or drain record has changed. Return now if it could be this hook's own
+            // record. Otherwise, wait longer the more hooks are waiting, so that their resent
+            // requests do not overload the cluster.
             let watchers = u32::try_from(self.turn_watchers.lock().len()).unwrap_or(u32::MAX);
             let is_due = started.elapsed() >= STEP_SPACING * watchers;
             if is_due || !self.is_hook_unchanged(host, group, revision) {
@@ -184,7 +190,7 @@ impl Service {
     /// `revision`.
     fn is_hook_unchanged(&self, host: &str, group: Option<&Group>, revision: u64) -> bool {
         let applied = self.applied();
-        // There is no table before cluster version 6, which introduced this record format.
+        // `table()` returns `None` below cluster version 6.
         let Some((table, group)) = applied.store.records().table().zip(group) else {
             return false;
         };

@@ -207,9 +207,9 @@ impl Watch {
                 return false;
             }
 
-            // End the watch if a read permission contains `${host}` and its value has changed,
-            // because the permission now covers different keys. This can happen on an upgrade to
-            // cluster version 5, where `${host}` first expands to the caller's host name.
+            // End the watch if `${host}` now expands differently and a read permission uses it,
+            // because that permission now covers different keys. This can happen on an upgrade to
+            // cluster version 5, which introduced the expansion.
             let host = store.subject(&self.caller).host;
             if host != self.host.as_deref() {
                 let paths = self.rules.permissions(&self.caller).read;

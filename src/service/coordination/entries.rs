@@ -32,8 +32,8 @@ pub(super) fn to_entries(
         return Vec::new();
     };
 
-    // These are the keys of the service instances that must take over traffic. The store refuses
-    // the decision if one of them has vanished by the time that the entry is applied.
+    // Require the service instances that take over traffic to stay announced. The store refuses the
+    // decision if one of their keys is gone when the log entry is applied.
     let mut required_announcements = decision.required_announcements.clone();
     // Drop the keys that the store cannot find even now, because they would make every retry fail.
     // An example is a key with invalid UTF-8, which was altered when it was converted to a string.

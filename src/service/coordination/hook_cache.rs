@@ -10,7 +10,8 @@ use crate::membership::reports::Reports;
 use crate::service::observations::observe_hooks;
 use crate::store::Store;
 
-/// A cache of the state hooks that the hosts report, as computed by [`observe_hooks`].
+/// A cache of the status of each host's state hooks. `observe_hooks` extracts this status from the
+/// hosts' reports.
 #[derive(Default)]
 pub(super) struct HookCache {
     hooks: HookReports,

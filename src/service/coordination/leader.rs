@@ -164,8 +164,9 @@ impl LeaderCoordinator {
             return Err(NOT_LEADER);
         }
 
-        // Take a fast path if a hook merely repeats that it is up to date. Do so while holding the
-        // lock, so that this request cannot overtake an earlier one from the same hook.
+        // Reply immediately if a hook only reports again that it is up to date. This fast path
+        // needs the lock too, so that the request cannot overtake an earlier request from the same
+        // hook.
         if let Some(request) = &request
             && let Some(reply) = self.confirm_repetition(request)
         {
@@ -280,8 +281,9 @@ impl LeaderCoordinator {
         match self.handle.write_encoded(command).await {
             Ok(written) if written.result.is_ok() => Ok(()),
             Ok(_) => Err(Refusal::Busy),
-            // After a timeout, the entry can still be applied. That is safe, because the store then
-            // rejects any later decision that is based on the older records.
+            // A write that timed out can still be applied later. It cannot conflict with the next
+            // decision, because the store rejects a decision if the rollout records have changed
+            // since that decision was made.
             Err(_) => Err(Refusal::LeadershipLost),
         }
     }

@@ -88,8 +88,9 @@ impl Service {
             self.barrier().await?;
         }
 
-        // While a new leader is still collecting host reports, a blocked host has no replicated
-        // state to watch, so it polls. Delay the response to keep it from polling in a busy loop.
+        // Delay the response if a new leader is still collecting host reports, so that the host
+        // does not retry in a busy loop. The host cannot watch for the collection to end, because
+        // its progress is not replicated.
         let blocker = committed.response.blocker.as_ref();
         if blocker.is_some_and(|blocker| blocker.kind == ListedBlocker::NEW_LEADER) {
             sleep(NEW_LEADER_PAUSE).await;

@@ -279,9 +279,9 @@ impl Service {
 
         if permission.is_some() {
             let store = &self.applied().store;
-            // Validate the use of `${host}` only in a range that is new to the role. An operator
-            // must always be able to downgrade an existing range, for example from read-write to
-            // read.
+            // Validate `${host}` placeholders only if the role does not have this key range yet. An
+            // operator must always be able to reduce an existing permission, for example from
+            // read-write to read.
             let is_new = store.grants().of_role(&role).all(|(old, _)| *old != range);
             if is_new && store.hosts().is_managed {
                 (store.check_range(&range)).map_err(|why| AdminError::Refused(why.to_string()))?;

@@ -48,9 +48,8 @@ impl Claim {
             };
 
             self.writes.done.clear();
-            // Return, unless the key was deleted because this request was too slow to take the lock
-            // or leadership. In that case the request was mistaken for abandoned, so rejoin the
-            // queue.
+            // Return, unless this request was so slow to claim the lock or leadership that its key
+            // was deleted as abandoned. In that case, join the queue again.
             if first.is_some() || !self.queue.was_unclaimed(&key) {
                 return Ok(first);
             }
@@ -79,8 +78,10 @@ impl Claim {
         vec![write, read_own_key, read_head]
     }
 
-    /// Builds a put that creates a new version of the request's key in the queue, without changing
-    /// its value. The new version shows that the key is still in use.
+    /// Builds a put that increments the version of this request's key, but keeps the value.
+    ///
+    /// A cancelled request with the same lease can share the key. The new version prevents that
+    /// request's cleanup from deleting the key.
     fn to_touch(&self) -> Put {
         Put {
             value: Bytes::new(),
@@ -114,8 +115,8 @@ impl Claim {
                 return Ok(Some((position.own, position.header)));
             } else {
                 // The key is first in the queue, but a cancelled request with the same lease might
-                // share it. Write the key again, so that the cleanup of that request does not
-                // delete it.
+                // be about to delete it. Write the key again, because that deletion succeeds only
+                // if the key is unmodified.
                 //
                 // Keep the value, which an election's `Proclaim` call might have updated.
                 last = self.rewrite(caller, &key, self.to_touch()).await?;
@@ -124,8 +125,8 @@ impl Claim {
         Ok(None)
     }
 
-    /// Applies `put` to `key`, which this lock or election request already has in the queue.
-    /// Returns `None` without writing if `key` has since been deleted or recreated.
+    /// Applies `put` to `key`, this request's existing entry in the lock or election queue. Returns
+    /// `None` without writing if `key` has since been deleted or recreated.
     async fn rewrite(
         &mut self,
         caller: &Principal,
@@ -149,8 +150,9 @@ impl Claim {
         let (report, mut overdue) = mpsc::channel(1);
         let command = mvcc::encode_for(caller, &operation);
         let writing = self.queue.service.handle.write_v3(command, Some(report));
-        // Keep the write in `self`, because it can still be applied after the request is cancelled
-        // or times out. `drop` then needs it to withdraw the request from the queue.
+        // Store the future in `self`, because the write can still be applied after the client's
+        // request is cancelled or times out. `drop` needs the future to withdraw that request from
+        // the lock or election queue.
         self.writes.pending = Some(Box::pin(async {
             let written = writing.await?;
             let revision = written.revision;

@@ -19,8 +19,8 @@ const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Returns the client URLs of member `id` to show to a v3 client, or an empty list if that member
 /// has not joined.
 ///
-/// `local` is the serving member's id if the client runs on the same host, and otherwise `None`. It
-/// decides whether the client can reach a loopback URL.
+/// Set `local` to the serving member's id only if the client runs on the serving member's host.
+/// Such a client can also use loopback URLs.
 pub(crate) fn list_client_urls(
     store: &Store,
     id: MemberId,
@@ -34,8 +34,11 @@ pub(crate) fn list_client_urls(
 
 fn choose_client_url<'a>(store: &'a Store, member: &'a Member, local: Option<MemberId>) -> &'a str {
     let is_loopback = |url: &str| Address::parse(url).is_ok_and(|address| address.is_loopback());
-    // A loopback URL works only if the client is on `member`'s host. If `local` is set, the client
-    // is on our host. So is `member`, if it has our id or a loopback peer URL.
+    // A loopback URL works only if the client and `member` are on the same host. Assume that they
+    // are if both run on this server's host:
+    //
+    // - The client runs here if `local`, this server's id, is set.
+    // - `member` runs here if it is this server, or has a loopback peer URL.
     let is_on_its_host = local.is_some_and(|id| id == member.id || is_loopback(&member.peer_url));
 
     let v3 = store.v3_url(member.id);

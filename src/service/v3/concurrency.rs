@@ -141,8 +141,8 @@ impl Observer {
                 let values = events.iter().take_while(|event| !event.kv.is_tombstone());
                 (self.pending).extend(values.map(|event| as_written(&event.kv, header)));
                 let is_still_leader = self.pending.len() == events.len();
-                // Keep watching this leader's key. In every other case, `self.watches` stays empty,
-                // which makes the loop look up the leader again.
+                // Keep the watch only while the leader's key exists. Without a watch, the loop
+                // looks up the leader again.
                 if is_still_leader {
                     self.watches = Some(watches);
                 }

@@ -1,4 +1,4 @@
-//! The failures of v3 operations.
+//! The error type of v3 operations, which wraps errors from the store and from consensus.
 
 use crate::consensus::Refused;
 use crate::store::mvcc::Error;
@@ -10,7 +10,8 @@ pub(crate) enum V3Error {
     /// The credentials of an open stream are no longer valid. The inner error says why.
     #[error(transparent)]
     LoginEnded(Error),
-    /// The cluster did not confirm the operation.
+    /// The cluster did not confirm the operation, for example because it has no leader. The
+    /// `Refused` variant determines whether a write can still take effect.
     #[error("cluster unavailable: {0:?}")]
     Unavailable(Refused),
     /// The operation may change a key that the audit log tracks, but names no author to record.

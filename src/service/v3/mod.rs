@@ -75,8 +75,9 @@ impl Service {
 
     /// Returns how long this member has been without a working leader, or `None` if it has one.
     ///
-    /// A leader counts as working only while it can reach a majority of all voters, including the
-    /// cluster's initial voters that have not joined yet.
+    /// A working leader must reach a majority of all voters, counting initial voters that have not
+    /// joined. For example, if three of five have joined and one then fails, Raft still has a
+    /// leader, but that leader cannot serve clients.
     pub(crate) fn leaderless_for(&self) -> Option<Duration> {
         let applied = self.applied();
         let status = &applied.raft_status;
@@ -141,9 +142,9 @@ impl Service {
             .write_v3(mvcc::encode_for(caller, operation), None))
         .await?;
 
-        // If a write without an author was denied, have the request handler retry it with one.
-        // Audited keys require an author, and auditing of this key may have begun since the check
-        // above.
+        // A write to an audited key is denied unless it names its author, and auditing could have
+        // begun since the check above. So if a denied write had no author, have the request handler
+        // add the author and retry.
         require_author(matches!(
             (&result, operation),
             (Err(Error::PermissionDenied), Operation::Kv(_))

@@ -33,8 +33,8 @@ pub(super) struct Position {
 }
 
 impl Service {
-    /// Executes the operations in `success` as one transaction. They must include `N` range reads.
-    /// Returns the first key that each of those reads has found.
+    /// Executes the given operations as one unconditional transaction. They must include `N` range
+    /// reads, each limited to one key. Returns the key that each read found, if any.
     pub(super) async fn find<const N: usize>(
         &self,
         caller: &Principal,

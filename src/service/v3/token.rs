@@ -16,8 +16,8 @@ use crate::access::{NO_PASSWORD, Principal, Rules, User};
 /// The default lifetime of a login token, in seconds.
 const LIFETIME: u64 = 3600;
 
-/// The default time, in seconds, for which each use keeps a login token valid at that member, even
-/// past the token's expiry.
+/// The default idle timeout of a login token, in seconds. A member still accepts an expired token
+/// if the token was last used on that member within this time.
 ///
 /// etcd also extends a token on each use. Many clients rely on that, and never log in again.
 const IDLE_MAX: u64 = 300;
@@ -28,8 +28,8 @@ const IN_USE_MAX: usize = 65_536;
 
 /// The issuer and verifier of v3 login tokens.
 pub(crate) struct Tokens {
-    /// The token lifetime, in seconds. Defaults to [`LIFETIME`]. A configured token TTL sets both
-    /// this field and `idle_max`.
+    /// The time from issuing a token to its expiry, in seconds. It is the configured token TTL, or
+    /// [`LIFETIME`] by default.
     lifetime: u64,
     idle_max: u64,
     in_use: Mutex<InUse>,

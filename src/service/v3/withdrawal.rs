@@ -1,26 +1,27 @@
-//! Removes an abandoned lock or election request (a *call*) from its queue, without affecting other
-//! calls.
+//! Removes an abandoned lock or election request from its queue, without affecting other requests.
 //!
-//! All calls with the same lease share one key in the queue. A client that gives up and retries
-//! makes several such calls, which can reach different members in any order. Each call writes the
-//! key, so each version of the key belongs to one call. Markers in the directory [`WITHDRAWN`]
-//! record which versions belong to abandoned calls, and which to waiting calls.
+//! Deleting the request's key is not always safe, because all requests with the same lease share
+//! that key. For example, a client that gives up and retries makes several such requests, which can
+//! reach different members in any order.
 //!
-//! The key may be removed only if no call holds the lock or waits for it. That is certain in two
+//! Each request writes the key, and so creates a new version of it. A request that is abandoned or
+//! has to wait records that fact in a marker for its version. The markers are stored under
+//! [`WITHDRAWN`].
+//!
+//! The key is deleted only when no request holds the lock or waits for it. That is certain in two
 //! cases:
 //!
-//! - **Every call that wrote the key was abandoned.** The markers show this. If an abandoned call
-//!   was the only writer, it just removes the key. A call that got the lock is never marked as
-//!   abandoned.
-//! - **The key reaches the head of the queue, and no call claims it.** A waiting call claims a
-//!   shared key by writing the key again. The key stays unclaimed if the member that serves the
-//!   call has died.
+//! - **Every request that wrote the key was abandoned.** The markers show this, but none is needed
+//!   if there was only one request. A request that got the lock is never marked as abandoned.
+//! - **The key reaches the head of the queue, and nobody rewrites it in time.** A waiting request
+//!   must rewrite ("claim") a shared key to take the lock. That write never comes if the member
+//!   that serves the request has died.
 //!
-//! The second case applies only if every version of the key has a marker. An unmarked version may
-//! come from a client library or from a member of an older release, and both take the lock without
-//! claiming the key.
+//! The second case applies only if every version of the key has a marker. An unmarked version could
+//! come from a client library or from a member of an older release. Both take the lock without
+//! rewriting the key.
 //!
-//! Each removal is conditional on the key's last write revision, so it fails if another call has
+//! Each deletion is conditional on the key's `mod_revision`, so it fails if another request has
 //! written the key in the meantime.
 
 use std::convert::Infallible;
@@ -40,18 +41,17 @@ use crate::store::mvcc::{KeyValue, OpResult, Operand};
 use crate::store::reserved::WITHDRAWN;
 use crate::store::{Command, Content, Path, encoding};
 
-/// The time after which an unclaimed key at the head of a lock or election queue is removed as
+/// The time after which a shared key at the head of a lock or election queue is removed as
 /// abandoned.
 ///
-/// Requests with the same lease share one key in the queue. When a shared key reaches the head, any
-/// request that is still waiting for it must claim it by writing it again.
+/// Requests with the same lease share one key. If one of them is abandoned, another can still be
+/// waiting. The waiting request prevents the removal by writing the key again within this time.
 const UNCLAIMED_MAX: Duration = Duration::from_secs(15);
 
-/// The TTL of the markers ([`Record`]) that show whether a lock or election request is waiting or
-/// was abandoned.
+/// The TTL of a [`Record`], which marks a lock or election request as waiting or abandoned.
 ///
-/// Requests with the same lease share one key in the queue, and the markers show when none of them
-/// needs the key any more. If the markers expire before then, the key stays until its lease ends.
+/// If several requests share a key in the queue, their records show when the key is safe to delete.
+/// If the records expire too early, an abandoned key stays in the queue until its lease ends.
 const RECORD_TTL: Duration = Duration::from_secs(600);
 
 /// The delay before a queued lock or election request records in the store that it is still waiting
@@ -63,26 +63,32 @@ const RECORD_WAITING_AFTER: Duration = Duration::from_secs(1);
 /// the cluster is unavailable.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-/// A replicated marker that records whether a v3 lock or election call is still waiting or was
-/// abandoned. The markers show when the call's key may be removed from the queue. They are stored
-/// in the v2 tree under [`WITHDRAWN`].
+/// A marker that records whether a v3 lock or election call is still waiting or was abandoned. It
+/// is stored in the v2 tree under [`WITHDRAWN`].
+///
+/// Calls with the same lease share one key in the lock's or election's queue. Members use the
+/// markers to avoid removing that key while a call still needs it.
 #[derive(Clone, Copy)]
 enum Record {
     /// The lock or election call was abandoned. Holds the `version` of the queue key that the call
     /// wrote.
     Withdrawn(i64),
-    /// The lock or election call that wrote this version of the key is still waiting.
+    /// The lock or election call is still waiting. Holds the `version` of the queue key that the
+    /// call wrote.
     ///
-    /// If other calls share the key, this call promises to write it again at the head of the queue.
-    /// A shared key that nobody rewrites there can thus be removed as abandoned.
+    /// When a shared key reaches the head of the queue, a waiting call must rewrite it. Otherwise
+    /// the key is removed as abandoned.
     Waiting(i64),
     /// The key was removed as abandoned: it had reached the head of the queue, but no waiting call
     /// came to take the lock or leadership.
     Unclaimed,
 }
 
-/// The writes of one lock or election request to its key in the queue, kept so that an abandoned
-/// request can be withdrawn. Covers only the writes since the key was last created.
+/// The writes that one lock or election request has made, kept so that the request can be withdrawn
+/// if its client gives up.
+///
+/// A request joins the wait queue by writing a key. Only the writes since that key was last created
+/// are kept.
 #[derive(Default)]
 pub(super) struct Writes {
     pub(super) done: Vec<Written>,
@@ -94,12 +100,11 @@ pub(super) struct Writes {
     pub(super) stop_delay: Option<StopDelay>,
 }
 
-/// The result of a lock or election request's write to its key in the queue.
+/// The result of writing a key to the queue of a lock or election.
 #[derive(Clone)]
 pub(super) struct Written {
     pub(super) own: Arc<KeyValue>,
-    /// Whether the key was first in the queue of its lock or election when this version was
-    /// written.
+    /// Whether the key was first in the queue of its lock or election at the time of the write.
     pub(super) is_first: bool,
     pub(super) header: Header,
 }
@@ -123,7 +128,8 @@ impl Queue {
     /// Withdraws an abandoned lock or election call from the queue. Acts as root, because the
     /// caller may have lost its write permission in the meantime.
     pub(super) async fn withdraw(self, mut writes: Writes) {
-        // Wait for any write that is still in flight, to learn which key version to withdraw.
+        // Let the abandoned call finish writing its key in the queue. Several calls can share that
+        // key, so the cleanup must know which versions this call wrote.
         if let Err(V3Error::Unavailable(Refused::Unanswered)) = writes.finish().await {
             // The write's result was lost, for example because this member installed a snapshot.
             let name = String::from_utf8_lossy(&self.range.key);
@@ -141,8 +147,8 @@ impl Queue {
     }
 
     /// Returns whether the lock or election key `kv` was deleted as abandoned. That happens if the
-    /// key reaches the head of its queue, but its request does not take the lock or leadership in
-    /// time.
+    /// key is first in the queue, but no waiting call claims the lock or leadership within
+    /// `UNCLAIMED_MAX`.
     pub(super) fn was_unclaimed(&self, kv: &KeyValue) -> bool {
         self.is_recorded(kv, Record::Unclaimed)
     }
@@ -152,18 +158,18 @@ impl Queue {
     pub(super) async fn record_waiting(&self, kv: &KeyValue) -> Infallible {
         tokio::time::sleep(RECORD_WAITING_AFTER).await;
         loop {
-            // Ignore a failure, because the `Waiting` record is needed only to clean up abandoned
-            // lock or election requests. At worst, their key stays in the queue until its lease
-            // ends.
+            // Ignore a failure, because the `Waiting` record is needed only for cleanup. At worst,
+            // the key of an abandoned call stays in the queue until the key's lease ends.
             let _ = self.record(kv, Record::Waiting(kv.version)).await;
             tokio::time::sleep(RECORD_TTL / 2).await;
         }
     }
 
-    /// Returns whether every lock or election call that wrote the key `kv` is marked as abandoned
-    /// or as waiting.
+    /// Returns whether every lock or election request that wrote `kv` has recorded that it is
+    /// waiting or was abandoned. A request without such a record could be holding the lock.
     fn has_only_known_calls(&self, kv: &KeyValue) -> bool {
-        // Calls with the same lease share the key, and each version was written by one of them.
+        // Check every version of the key. All calls with the same lease share this key, and each
+        // version belongs to the call that wrote it.
         (1..=kv.version).all(|version| {
             self.is_recorded(kv, Record::Withdrawn(version))
                 || self.is_recorded(kv, Record::Waiting(version))
@@ -187,8 +193,8 @@ impl Queue {
                 .await?;
         }
 
-        // Reread the key only after recording this call's withdrawal. If two calls withdraw
-        // concurrently, the later one then sees both records.
+        // Reread the key only now that this call's withdrawal is recorded. If two calls withdraw
+        // concurrently, this order ensures that at least one of them sees both withdrawals.
         let Some(Position { own, .. }) = self.locate(&Principal::Root, &last.own).await? else {
             return Ok(());
         };
@@ -204,18 +210,19 @@ impl Queue {
         Ok(())
     }
 
-    /// Removes `last`, the key of an abandoned lock or election request, once it has been at the
-    /// head of the queue for [`UNCLAIMED_MAX`] without a write.
+    /// Removes the key of an abandoned lock or election request, once the key has spent
+    /// `UNCLAIMED_MAX` at the head of the queue. `last` is the key as that request last wrote it.
     ///
-    /// Another request with the same lease may still need the key. That request keeps the key by
-    /// writing it again.
+    /// Keeps the key if anyone writes it again. Requests with the same lease share the key, so a
+    /// new write shows that another request still needs it.
     async fn remove_if_unclaimed(&self, last: &KeyValue) -> Result<(), V3Error> {
         let mut are_calls_known = false;
         while let Some(position) = self.locate(&Principal::Root, last).await?
             && position.own.mod_revision == last.mod_revision
         {
-            // Remember a positive result, because the calls' markers can expire while the key is
-            // still queued.
+            // Check whether every request that wrote the key is marked as waiting or abandoned.
+            // Once that is true, do not check again, because the markers can expire while the key
+            // is still queued.
             are_calls_known = are_calls_known || self.has_only_known_calls(last);
             let is_first = position.before.is_none();
 
@@ -223,8 +230,9 @@ impl Queue {
                 biased;
                 changed = self.wait_for_change(&Principal::Root, position, false) => changed?,
                 () = tokio::time::sleep(UNCLAIMED_MAX), if is_first => {
-                    // Keep the key if one of its writers left no marker. That writer could be a
-                    // client library, which takes the lock without writing the key again.
+                    // Keep the key unless every request that wrote it is recorded as waiting or
+                    // abandoned. Any other writer, such as a client library with its own lock
+                    // implementation, could be holding the lock now.
                     if !are_calls_known {
                         break;
                     }
@@ -244,10 +252,11 @@ impl Queue {
         Ok(matches!(result, OpResult::Txn { succeeded, .. } if succeeded))
     }
 
-    /// Stores the marker `record` for `kv`, a key in a lock's or election's queue.
+    /// Stores a marker for the queued key `kv`, for example that the request which wrote the key
+    /// was abandoned. The markers determine when the key can be removed from the queue.
     ///
-    /// Returns `Ok` even if the store is full and refuses the marker. At worst, an abandoned key
-    /// then stays in the queue until its lease ends.
+    /// Returns `Ok` even if the store is too full for the marker. At worst, the key then stays
+    /// queued until its lease ends.
     async fn record(&self, kv: &KeyValue, record: Record) -> Result<(), Refused> {
         let command = Command::Set {
             path: to_path(kv, record),
@@ -262,8 +271,10 @@ impl Queue {
     }
 }
 
-/// Returns the internal v2 key that stores `record`, a marker about the v3 lock or election key
-/// `kv`. For example, a marker can say that the request which wrote `kv` was abandoned.
+/// Returns the internal v2 key at which the marker `record` is stored.
+///
+/// `kv` is the v3 lock or election key that the marker describes. For example, a marker can say
+/// that a request for the lock was abandoned.
 fn to_path(kv: &KeyValue, record: Record) -> Path {
     let created = kv.create_revision;
     let key = encoding::hash::bytes(&kv.key);

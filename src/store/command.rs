@@ -39,7 +39,7 @@ pub enum Command {
     Create {
         /// The key to create. Missing parent directories are created too.
         path: Path,
-        /// The new node's content: a value or a directory.
+        /// The value to store, or `Content::Directory` to create an empty directory.
         content: Content,
         /// The node's time to live; `None` for no limit.
         ttl: Option<Duration>,
@@ -49,7 +49,7 @@ pub enum Command {
     CreateInOrder {
         /// The parent directory of the new node. It is created if it is missing.
         directory: Path,
-        /// The new node's content: a value or a directory.
+        /// The new key's value, or `Content::Directory` to create an empty directory instead.
         content: Content,
         /// The node's time to live; `None` for no limit.
         ttl: Option<Duration>,
@@ -86,7 +86,7 @@ pub enum Command {
         path: Path,
         /// The `prevValue` or `prevIndex` that the key must match.
         condition: Condition,
-        /// The value to write if the condition holds.
+        /// The new value. It is written even if it equals the current value.
         value: Bytes,
         /// The new time to live. With `None`, the key never expires.
         ttl: Option<Duration>,
@@ -102,7 +102,7 @@ pub enum Command {
     },
     /// Delete a key if `condition` holds. Fails for a directory.
     CompareAndDelete {
-        /// The key to delete. It must not be a directory.
+        /// The key to delete. The command fails if the key does not exist.
         path: Path,
         /// The `prevValue` or `prevIndex` that the key must match.
         condition: Condition,
@@ -122,7 +122,8 @@ pub enum Command {
         /// The assumptions under which the write was authorized, such as the hash of the access
         /// rules.
         check: Check,
-        /// The command to apply if the authorization still holds.
+        /// The authorized write. It must be a single-key write or a transaction, optionally wrapped
+        /// in `Once`.
         command: Box<Command>,
     },
     /// Remove the nodes whose TTL has run out by the log entry's timestamp. The leader proposes
@@ -130,9 +131,9 @@ pub enum Command {
     Expire,
     /// Advance the cluster's clock to the log entry's timestamp, so that the elapsed time survives a restart of all members.
     Tick,
-    /// Set the offset between the cluster's clock and wall time. The offset is first set when the
-    /// cluster is created. The leader corrects it when it is wrong, for example after all members
-    /// were stopped for a while.
+    /// Set the offset that converts the cluster's monotonic clock to wall time. The offset is first
+    /// set when the cluster is created. The leader corrects it when the clocks diverge, for example
+    /// after all members were stopped for a while.
     SetWallClock {
         /// The wall time at which the cluster's clock read zero.
         zero: WallTime,
@@ -169,8 +170,8 @@ pub enum Command {
 pub struct Check {
     /// The hash of the access rules that were in effect when the write was authorized.
     pub rules: u64,
-    /// The kind of node (value or directory) that the write was not authorized for. The write fails
-    /// if its key holds that kind of node when the write is applied.
+    /// The kind of node (value or directory) that must not exist at the key, because the write's
+    /// authorization does not cover that kind.
     pub absent: Absent,
 }
 
@@ -295,7 +296,7 @@ pub struct Stamped {
 /// holds only the commands of cluster version 1.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LogEntry {
-    /// A command that has existed since cluster version 1.
+    /// A command that has existed since cluster version 1, such as setting a v2 key.
     Command(Stamped),
     /// A command that raises the cluster version, as `etcdctl cluster-version raise` does.
     Raise {
@@ -408,14 +409,15 @@ pub(crate) struct KeyRenewals {
 pub(crate) struct FleetDecision {
     /// The term in which the leader made the decision. It must equal the term of the log entry.
     pub(crate) term: u64,
-    /// The keys, without a leading slash, of the service instances that must take over traffic.
+    /// The keys of the service instances that must take over traffic while this decision takes
+    /// other instances down. The keys have no leading slash.
     ///
     /// The store refuses the decision unless each key still exists and has a TTL (v2) or a lease
     /// (v3).
     pub(crate) required_announcements: Vec<String>,
     pub(crate) update: RecordUpdate,
-    /// The action to record in the audit log. It is recorded only if this decision's Raft log entry
-    /// has an author.
+    /// The action to record in the audit log. It is recorded only if this decision is wrapped in
+    /// `LogEntry::Authored`, which says who requested it.
     pub(crate) action: Option<AdminAction>,
     /// The ID of a key change to undo atomically with `update`. If the undo fails, `update` is not
     /// applied either.

@@ -20,9 +20,10 @@ pub(crate) enum FleetRecords {
 /// One host's hook in a rollout.
 #[derive(Clone, Copy)]
 pub(crate) struct RegisteredHook<'a> {
-    /// The keys that the hook watches, other than the key that identifies the rollout.
+    /// The keys that the hook watches, except for the first. The first key is stored in the
+    /// rollout's identifier (`Group`).
     pub(crate) keys: &'a [String],
-    /// The keys that hold the hook's templates, formatted for display.
+    /// The keys that hold the hook's templates, for display. Each v3 key is prefixed with `v3:`.
     pub(crate) source_keys: &'a [String],
     pub(crate) recursive: bool,
     pub(crate) trust: StepTrust,
@@ -70,7 +71,7 @@ impl FleetRecords {
         }
     }
 
-    /// Returns the revision of these records at which any host's drain last changed.
+    /// Returns the value that `revision()` had after the latest change to a drain.
     pub(crate) fn drain_revision(&self) -> u64 {
         match self {
             Self::Legacy(records) => records.drained,
@@ -106,9 +107,9 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the hosts that other hosts may have to wait for, even if they share no rollout. A host
-    /// is listed if it is drained, is not yet back in service, has a queued reboot, or runs a
-    /// service instance.
+    /// Lists every host that is drained, is not yet back in service, has a queued reboot, or runs a
+    /// service instance. Such a host can delay other hosts, even without sharing a rollout with
+    /// them.
     pub(crate) fn list_awaited_hosts(&self) -> Vec<&String> {
         match self {
             Self::Legacy(records) => records
@@ -184,10 +185,11 @@ impl FleetRecords {
         }
     }
 
-    /// Lists the keys, besides `group.key`, that a user must be allowed to read to see the digests
-    /// in the rollout's halts. A halt holds a digest of the values that the failed hook watched.
+    /// Lists the keys, besides `group.key`, watched by the hooks that halted this rollout. Includes
+    /// halts that have ended.
     ///
-    /// Covers every recorded halt, whether active or ended.
+    /// A halt stores a digest of the watched values. Only a user who can read all of these keys is
+    /// allowed to see that digest.
     pub(crate) fn list_halt_keys(&self, group: &Group) -> Vec<String> {
         match self {
             Self::Legacy(records) => records

@@ -23,11 +23,12 @@ impl Store {
         self.history = History::new(self.history.limits(), index);
     }
 
-    /// Adds an imported node with its original indexes. Keys that are internal to the cluster are skipped.
+    /// Adds an imported node with its original indexes. Skips keys that are internal to the
+    /// cluster.
     ///
     /// # Errors
     ///
-    /// One of the node's parents is a file.
+    /// Fails if an ancestor of `path` holds a value instead of being a directory.
     pub(crate) fn load_node(&mut self, path: Path, node: &LoadedNode<'_>) -> Result<(), Error> {
         if !reserved::is_internal(&path) {
             let created = node.created.saturating_sub(1);

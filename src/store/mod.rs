@@ -235,8 +235,9 @@ impl Store {
         if let Some(grants) = self.v3.hash_grants() {
             self.access_hash = encoding::hash::numbers([self.access_hash, grants]);
         }
-        // Include the number of times that enrolled hosts have lost their rights. Leave out new
-        // enrolments, because they affect no existing caller.
+        // Make the hash change whenever an enrolled host loses its rights, for example by
+        // revocation. New enrolments need not change the hash, because they affect no existing
+        // caller.
         if self.hosts.withdrawals > 0 {
             self.access_hash = encoding::hash::numbers([self.access_hash, self.hosts.withdrawals]);
         }

@@ -19,8 +19,9 @@ const SKIPPED: u64 = 1_000_000_000;
 /// time than this.
 const CLOCK_INDEX_MIN: u64 = 1_000_000_000_000_000;
 
-/// The lowest revision that may lose precision in Lua clients, whose JSON encoder writes only 14
-/// significant digits.
+/// The limit below which a recovery keeps the v3 revision, if possible. Clients written in Lua,
+/// such as APISIX, round larger revisions, because their JSON encoder writes only 14 significant
+/// digits.
 const REVISION_ROUNDED: u64 = 100_000_000_000_000;
 
 /// The epoch for deriving revisions from wall time: the start of 2025, in Unix nanoseconds.
@@ -75,8 +76,8 @@ impl Store {
             self.v3.skip_to(revision);
         }
 
-        // Count the hosts of each rollout as holding a turn until they report again, because they
-        // might have begun changes that the recovered data lacks.
+        // Assume that the hosts in each rollout hold a turn until they report again. A host might
+        // have begun a change after the recovered data was saved.
         self.records
             .recover(self.index, self.keyspace().revision().unsigned_abs());
         has_clock
@@ -89,14 +90,15 @@ impl Store {
         choose_revision(current, self.read_wall_clock(), now.as_nanos())
     }
 
-    /// Returns how many IDs to skip when the audit log starts. Returns 0 unless the cluster was
-    /// restored or recovered.
+    /// Returns how many IDs to skip before the first record of the audit log. Returns 0 unless the
+    /// cluster was restored or recovered.
     ///
-    /// The original cluster might have started its own audit log after the backup was taken, by
-    /// reaching cluster version 5. The IDs that it issued must not be reused.
+    /// Even if the backup has no audit log, the original cluster could have written audit records
+    /// after the backup was taken. Their IDs must not be reused.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
-        // The number of issued IDs is unknown, so derive the result from the time of the restore. A
-        // restore sets `self.index` to that time, in microseconds.
+        // The number of issued IDs is unknown, so overestimate it: assume one ID every
+        // `REVISION_NANOS` from `REVISION_EPOCH` until the restore. The restore has set
+        // `self.index` to the Unix time in microseconds.
         (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
     }
 
@@ -153,9 +155,9 @@ fn choose_revision(current: u64, written: u64, now: u64) -> u64 {
     let revision = if by_clock > current {
         by_clock
     } else {
-        // The clock gives no revision above `current`, so jump ahead by `SKIPPED` instead. Also add
-        // the time since the last write, converted to revisions, so that a later recovery from the
-        // same data gets a higher revision.
+        // The revision derived from the wall clock is too low, so add `SKIPPED` to `current`
+        // instead. Also add the time since the last write, converted to revisions, so that a later
+        // recovery from the same backup starts at a higher revision.
         skipped.saturating_add(read_clock(now).saturating_sub(read_clock(written)))
     };
     if revision < limit { revision } else { skipped }

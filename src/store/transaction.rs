@@ -27,11 +27,12 @@ pub struct Transaction {
 pub struct Comparison {
     /// The key to test. It need not exist.
     pub path: Path,
-    /// The condition on the key, such as having a given value.
+    /// The condition to check. A missing key satisfies only `Test::Exists(false)`.
     pub test: Test,
 }
 
-/// A condition that a transaction tests on one key.
+/// A condition on a key's value, modification index or existence. A transaction evaluates it before
+/// running any operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Test {
     /// The key has exactly this value. A directory never matches.
@@ -60,7 +61,7 @@ pub enum Operation {
     Create {
         /// The key to create. Missing parent directories are created too.
         path: Path,
-        /// The new node's content: a value or a directory.
+        /// The value to store, or `Content::Directory` to create an empty directory.
         content: Content,
         /// The node's time to live; `None` for no limit.
         ttl: Option<Duration>,
@@ -124,7 +125,7 @@ impl Operation {
         }
     }
 
-    /// Returns whether the operation is a `Get`, the only kind that changes nothing.
+    /// Returns whether the operation is read-only.
     pub fn is_read(&self) -> bool {
         matches!(self, Self::Get(_))
     }

@@ -40,8 +40,8 @@ impl Store {
         };
 
         let mut changed = self.clone();
-        // Skip the v2 update if it is already in effect, but still update the v3 ranges. Release
-        // 0.2.0 left those ranges stale, and an operator repairs them by repeating the change.
+        // If the role's v2 permissions already match the change, update only its v3 key ranges.
+        // This lets an operator repeat a change to repair ranges that release 0.2.0 did not update.
         let created = !self.access.has_paths_of(change) && changed.change_rules(change)?;
         (changed.set_permissions(role, ranges)).map_err(|_| Refusal::TooMany)?;
         *self = changed;
@@ -68,8 +68,8 @@ impl Store {
             return None;
         };
 
-        // v2 permissions extend to v3 only with managed TLS. Two roles need no ranges: guests get
-        // no v3 access, and root has access to every key.
+        // Copy v2 permissions to v3 only with managed TLS. Skip the guest role, which gets no v3
+        // access, and the root role, which can already access every key.
         if !self.hosts.is_managed || role == GUEST || role == ROOT {
             return None;
         }

@@ -100,8 +100,9 @@ impl Store {
             })
         };
 
-        // Continue after the directory's highest number if it has reached the store index, so that
-        // the new key sorts last. This matters for a directory copied from another cluster.
+        // Existing keys can have numbers at or above the store index, for example in a directory
+        // copied from another cluster. In that case, use the highest number plus one, so that the
+        // new key sorts last.
         if self.version >= ClusterVersion::V2
             && let Some(last) = self.last_in_order(directory)
             && (self.index..u64::MAX).contains(&last)

@@ -1,4 +1,5 @@
-//! Applies v2 `DELETE` requests, which remove keys and directories.
+//! Applies unconditional v2 deletions. Deleting a directory produces a single event, however many
+//! keys the directory holds.
 
 use super::super::{Action, Code, Error, Event, Path, Store};
 use crate::store::state::counters::Counter;

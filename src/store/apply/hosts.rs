@@ -78,8 +78,8 @@ impl Store {
         Ok(())
     }
 
-    /// Returns whether access control is on, and was set up by managed TLS (see
-    /// [`HostChange::Secure`]).
+    /// Returns whether access control is enabled and the cluster has been set up for managed TLS by
+    /// [`HostChange::Secure`].
     pub(crate) fn is_secured(&self) -> bool {
         self.hosts.is_managed && self.access.enabled
     }

@@ -10,8 +10,10 @@ use crate::store::Store;
 use crate::store::state::permits::{Origin, Permits};
 
 impl Store {
-    /// Marks a new cluster as formed from etcd 3's options or data. Stores `permits`, which reserve
-    /// member IDs for the other initial members.
+    /// Records that this new cluster was started with etcd 3's options, or from imported etcd 3
+    /// data. Only operators change the members of such a cluster.
+    ///
+    /// `permits` reserve member IDs for the other initial members.
     ///
     /// Call this after adding the founding member. [`Store::is_forming`] then returns true until a
     /// majority of the voters has joined.
@@ -48,8 +50,9 @@ impl Store {
         self.permits.origin == Origin::Etcd3Forming
     }
 
-    /// Returns the initial members that are meant to be voters but do not vote yet. To serve
-    /// clients, the cluster needs a majority of all voters, counting these missing ones.
+    /// Returns the initial members that are configured as voters, but do not vote yet. The cluster
+    /// serves clients only while a majority of all voters is reachable, and these members count
+    /// towards the total.
     pub(crate) fn missing_voters(&self) -> impl Iterator<Item = MemberId> {
         let are_initial = self.is_forming() || self.permits.origin == Origin::Etcd3Incomplete;
         let voters = self
@@ -126,8 +129,9 @@ impl Store {
         match change {
             PermitChange::Put(permit) => {
                 let before = self.permits.by_id.insert(permit.id, permit.clone());
-                // A new permit shows that the leader has stopped waiting for the missing initial
-                // voters, so the cluster no longer counts as incomplete.
+                // Mark the cluster as fully formed, so that the new host is not counted as a
+                // missing initial voter. The leader issues a new join permit only after all initial
+                // voters have joined or been removed.
                 if before.is_none() && self.permits.origin == Origin::Etcd3Incomplete {
                     self.permits.origin = Origin::Etcd3;
                 }

@@ -1,4 +1,5 @@
-//! The execution of v2 transactions.
+//! Applies v2 transactions to the store atomically, and limits the size of their results and
+//! recursive deletions.
 
 use std::sync::Arc;
 

@@ -31,10 +31,10 @@ impl AuditLog {
 
     /// Encodes the audit log for a snapshot, in this order:
     ///
-    /// 1. The header, unless the log is unused.
+    /// 1. The header, if a record was ever added to the log.
     /// 2. The audit records.
-    /// 3. The keys whose values have an authenticated author (`proofs`), first for v2 and then for
-    ///    v3.
+    /// 3. The keys whose values were written by an authenticated caller (`proofs`), first for v2
+    ///    and then for v3.
     pub(in crate::store) fn to_image(&self) -> Vec<Bytes> {
         let head = self.is_used().then(|| encode_head(self));
         let records = self.list_after(0).into_iter();

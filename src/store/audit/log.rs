@@ -20,8 +20,10 @@ use crate::store::{CommandId, Store};
 /// Maximum number of records kept per [`RecordClass`].
 pub(super) const RECORDS_MAX: usize = 10_000;
 
-/// The maximum number of prefixes that the audit log tracks in each keyspace. The same limit
-/// applies to the prefixes for which it remembers the last applied keys file.
+/// The maximum number of prefixes that the audit log tracks in each keyspace.
+///
+/// The log also records which `etcdctl apply` file manages each prefix. Those records have the same
+/// limit.
 pub(super) const PREFIXES_MAX: usize = 4096;
 
 /// The number of recent `HistoryCommand`s, such as applies and undos, whose results are kept so
@@ -73,7 +75,8 @@ pub(in crate::store) struct AuditLog {
     /// The audit records, with one queue per [`RecordClass`]. Each queue has its own retention
     /// limits.
     pub(super) queues: Arc<[RecordQueue; 3]>,
-    /// The keys whose values were written by an authenticated caller, indexed by [`Api`].
+    /// The keys whose values were written by an authenticated caller. There is one set per
+    /// keyspace, at index `api as usize`.
     pub(super) proofs: [Proofs; 2],
 }
 
@@ -83,8 +86,8 @@ impl AuditLog {
         &self.head.prefixes[api as usize].tracked
     }
 
-    /// Returns whether any of `keys` is below a prefix to which a keys file with `secret: true` has
-    /// been applied.
+    /// Returns whether any of `keys` is below a secret prefix. A prefix becomes secret when
+    /// `etcdctl apply` applies a file with `secret: true` to it.
     pub(super) fn has_secret(&self, api: Api, keys: &[KeyDiff]) -> bool {
         let secret = &self.head.prefixes[api as usize].secret;
         keys.iter().any(|diff| secret.find(&diff.key).is_some())
@@ -226,8 +229,8 @@ impl Store {
         record.id = self.audit.last_id;
         record.index = self.position_in(record.api);
         if !self.has_coordinator() {
-            // Below cluster version 6, some members may run release 0.3.0, which lacks `since`.
-            // Omit the field, because all members must encode the record identically.
+            // Omit the `since` field below cluster version 6. All members must encode the record
+            // identically, and some could still run release 0.3.0, which does not know this field.
             record.since = None;
         }
 

@@ -118,8 +118,8 @@ impl Store {
         self.audit.keep_result(command.token, result);
     }
 
-    /// Applies the key changes that `record` lists. Also stores facts about the previous state in
-    /// `record.since` and `record.proven_before`.
+    /// Applies the key changes that `record` lists. Also fills in `record.since` and
+    /// `record.proven_before`.
     pub(super) fn write_keys(
         &mut self,
         record: &mut AuditRecord,
@@ -128,8 +128,9 @@ impl Store {
     ) {
         // Note the v2 index or v3 revision just before the change.
         record.since = Some(self.position_in(record.api));
-        // Note which old values came from an authenticated user, so that an undo can restore that
-        // status. Hosts accept hook definitions only from such users.
+        // Record which old values were written by an authenticated user, so that they still count
+        // as authenticated if an undo restores them. Hosts accept hook definitions only from
+        // authenticated users.
         record.proven_before = self.list_proven(record);
 
         match record.api {
@@ -209,8 +210,8 @@ impl Store {
     }
 
     fn check_trackable(&self, api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
-        // Refuse a prefix that names a single key with nothing below it. With a budget of 0 keys,
-        // `list_owned` returns `Some` only if there is nothing to list.
+        // Refuse a prefix that is itself a key and has nothing below it. The call to `list_owned`
+        // tests for emptiness: with a limit of 0 keys, it returns `None` as soon as it finds one.
         if self.find_stored(api, prefix.as_bytes()).is_some()
             && self.list_owned(api, prefix, &mut 0).is_some()
         {

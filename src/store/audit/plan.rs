@@ -22,8 +22,8 @@ use crate::store::{Path, Store};
 /// The limit keeps a large change from delaying Raft heartbeats for too long.
 const COMPARED_MAX: usize = 50_000;
 
-/// Maximum number of hook definition prefixes that one `etcdctl apply` may list. It bounds the
-/// work, because each key is compared with every prefix.
+/// The maximum length of a request's `hook_prefixes`. It bounds the work, because each key is
+/// compared with every prefix.
 const HOOK_PREFIXES_MAX: usize = 1024;
 
 const PREFIX_BYTES_MAX: usize = 1024;
@@ -165,9 +165,9 @@ impl Store {
                     // The undo would remove this key, but the key has since gained a TTL or a
                     // lease, so `compare` ignores it. Report that as a conflict.
                     None if diff.before.is_none() => changed.push(diff.key),
-                    // Include this key although its value stays the same. The original change
-                    // rewrote the key only to mark its value as written by an authenticated user.
-                    // The undo must write the key too, to revert that mark.
+                    // The original change kept this hook definition's value, and only marked it as
+                    // written by an authenticated user. Include the key, so that the undo removes
+                    // that mark.
                     None if diff.is_rewrite() => keys.push(diff),
                     None => {}
                 }

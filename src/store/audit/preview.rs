@@ -1,5 +1,5 @@
-//! The preview that `diff` and `apply` show. It lists each key that would change, with the keys
-//! file that last set the key.
+//! Computes the preview that `etcdctl diff` and `etcdctl apply` show. The preview lists the keys
+//! that applying a file would change, and points out those that a different file last set.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,8 +23,8 @@ impl Store {
     ) -> Result<PlannedChange, ChangeRefusal> {
         let mut planned = self.compare_prefixes(caller, Permission::Read, wanted)?;
 
-        // Mark the change as secret even if its secret keys are unchanged. The request still contains their values, which
-        // the client's debug output would show.
+        // Mark the change as secret if the request contains any secret key, even one whose value
+        // stays the same. Otherwise the client's debug output would show that value.
         let secret = &self.audit.head.prefixes[wanted.api as usize].secret;
         let sends_secret = wanted
             .keys
@@ -116,8 +116,9 @@ impl Store {
                 }
 
                 if record.undoes.is_some() {
-                    // An undo does not say which file wrote the restored value. Assume the file
-                    // that owns the key's prefix, until an older record shows the real writer.
+                    // An undo does not record which keys file wrote the restored value. For now,
+                    // assume the file that owns the key's prefix. The loop continues with older
+                    // records, and corrects this guess if it finds the original write.
                     let file = known.find_file(&key.to_text(), 0);
                     owners.extend(file.map(|file| (key.clone(), file.to_owned())));
                 } else {

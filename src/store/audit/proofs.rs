@@ -37,8 +37,8 @@ pub(super) struct WrittenKey {
     pub(super) after: Option<StoredKey>,
 }
 
-/// The rule that selects which written values get the caller as their recorded author. It applies
-/// to ordinary writes, not to `etcdctl apply` or `undo`.
+/// The rule for when a write records its caller as the author of a value. It applies to ordinary
+/// writes, not to `etcdctl apply` or `undo`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Authorship {
     /// No value is attributed to the caller. Used for writes that skip access control, such as a
@@ -126,7 +126,8 @@ impl Store {
     /// Records whether each value in `written` has an authenticated author. Used for writes other
     /// than `apply` and `undo`.
     ///
-    /// Returns the keys whose previous value had such an author, for use by a later undo.
+    /// Returns the keys whose previous value had an authenticated author. If an undo later restores
+    /// the previous values, only these keys can count as authenticated again.
     pub(super) fn prove_write(
         &mut self,
         api: Api,
@@ -171,7 +172,8 @@ impl Store {
         let proofs = self.audit.proofs[api as usize].clone();
 
         for (key, _) in proofs.iter() {
-            // Skip the keys that the audit log tracks, because each write updates their proofs.
+            // Skip the keys that the audit log tracks. Their proofs cannot be stale, because every
+            // write to such a key updates or removes its proof.
             let is_tracked = self.audit.tracked(api).find(key).is_some();
             if !is_tracked && !self.has_proven_value(api, key) {
                 self.audit.proofs[api as usize].set(key, None);

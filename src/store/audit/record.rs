@@ -30,7 +30,7 @@ pub(super) struct AuditRecord {
     pub(super) id: u64,
     pub(super) author: Author,
     pub(super) action: String,
-    /// The target of an administrative action, or the directory that was given a TTL.
+    /// The target of `action`, such as a role, a host, or a directory whose TTL was set.
     pub(super) subject: String,
     pub(super) message: String,
     pub(super) file: String,

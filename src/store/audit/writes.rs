@@ -27,8 +27,9 @@ impl Store {
     fn reaches_tracked_path(&self, mut command: &Command) -> bool {
         let tracked = self.audit.tracked(Api::V2);
         let is_within = |path: &Path| tracked.find(path.text().as_bytes()).is_some();
-        // Tests whether `path` is inside or above a tracked prefix. It also takes `/a` to be above
-        // `/ab`, which is harmless: the Raft entry merely carries an author that is not needed.
+        // Test whether `path` is inside a tracked prefix, or is an ancestor of one. This also
+        // treats `/a` as an ancestor of `/ab`. Such a false positive is harmless: it only adds the
+        // command's author to the Raft entry.
         let overlaps = |path: &Path| {
             let key = path.text().as_bytes();
             is_within(path)
@@ -56,8 +57,8 @@ impl Store {
         match command.path() {
             Some(path) if reaches_below => overlaps(path),
             Some(path) => is_within(path),
-            // Assume that `Expire` may change keys that the audit log tracks. The audit log ignores
-            // keys with a TTL, but an expiring directory also removes the permanent keys inside it.
+            // Count `Expire` as a possible change of tracked keys. Keys with a TTL are not tracked,
+            // but an expiring directory also removes the permanent keys inside it.
             None => matches!(command, Command::Expire),
         }
     }
@@ -298,8 +299,8 @@ fn find_authorship(command: &Command) -> Authorship {
     }
 }
 
-/// Builds an audit record from `diffs`, omitting values and then keys to stay within
-/// [`RECORD_BYTES_MAX`].
+/// Builds an audit record from `diffs`. When the record nears [`RECORD_BYTES_MAX`], keys are listed
+/// without their values. At that limit, the remaining keys are dropped.
 fn collect_record(api: Api, action: &str, diffs: &mut dyn Iterator<Item = KeyDiff>) -> AuditRecord {
     let mut record = AuditRecord {
         api,
@@ -309,7 +310,8 @@ fn collect_record(api: Api, action: &str, diffs: &mut dyn Iterator<Item = KeyDif
 
     let mut bytes = 0;
     for mut diff in diffs {
-        // Reserve the last quarter of the record for keys without their values.
+        // Omit values that would fill the record beyond three quarters, to leave room for the names
+        // of the remaining keys.
         if bytes + weigh(&diff) > RECORD_BYTES_MAX / 4 * 3 {
             diff.before = None;
             diff.after = None;

@@ -393,8 +393,9 @@ fn put_registration(out: &mut Vec<u8>, host: &Registration) {
     put_view(out, &host.view);
     put_text(out, &host.reason);
     put_optional(out, host.applied, put_number);
-    // Encode `turn` and `holder` as one list, for compatibility with cluster version 4, which has
-    // only an optional `turn`. A list of zero or one items has the same bytes as an optional value.
+    // Encode `turn` and `holder` as one list, to stay compatible with cluster version 4, which has
+    // only an optional `turn`. A list of zero or one items is encoded exactly like an optional
+    // value.
     let turn = host.turn.into_iter().chain(host.holder);
     put_length(out, turn.clone().count());
     turn.for_each(|number| put_number(out, number));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::cluster::MemberId;
 use crate::store::Path;
 
-/// A decoding error, with a description of what is wrong with the input.
+/// An error for binary data that cannot be decoded, such as truncated input or an unknown type tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Malformed(pub(crate) &'static str);

@@ -76,8 +76,8 @@ pub(crate) struct Inspector(Decoder);
 enum Expected {
     Magic,
     Head,
-    /// The records of used idempotency keys. The three fields count what is still to be read: these
-    /// records, cached responses, and v2 nodes.
+    /// The records of used idempotency keys. The fields are (records left, cached responses left,
+    /// v2 nodes left).
     Receipts(usize, usize, usize),
     /// Cached responses to requests with an idempotency key. The two fields are the numbers of
     /// responses and nodes still to be read.

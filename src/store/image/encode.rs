@@ -27,7 +27,8 @@ pub const CHUNK_BYTES: usize = 64 << 10;
 enum Record<'a> {
     /// The header, with cluster-wide state such as the index, clock, members and access rules.
     Head(&'a Store),
-    /// A marker that an idempotency key has been used, without the response.
+    /// A marker that an idempotency key has been used, so that a retry is not applied twice. Cached
+    /// responses are stored separately, in `Request` records.
     Receipt(&'a Receipt),
     /// A request with an idempotency key, and its cached response.
     Request(&'a AnsweredRequest),
@@ -36,7 +37,6 @@ enum Record<'a> {
     /// The header of the v2 watch history: the write counters, the index of the last dropped event,
     /// and the number of `Event` records that follow.
     History(&'a Store),
-    /// An event of the v2 watch history.
     Event(&'a Event),
     Audit(Bytes),
     V3(mvcc::image::Record<'a>),

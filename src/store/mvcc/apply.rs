@@ -139,15 +139,17 @@ impl Store {
 
         // Free the key versions that earlier compactions have made unreadable.
         self.v3.keyspace.sweep();
-        // Compact only after that sweep. Running watches then have until the next call of
-        // `maintain` to read the newly compacted changes.
+        // Compact after the sweep, so that the newly compacted versions are not freed until the
+        // next call of `maintain`. This gives running watches time to read them.
         if let Some(revision) = self.automatic_compaction(self.clock) {
             self.v3.keyspace.compacted = revision;
         }
     }
 
-    /// Returns the revision up to which [`Operation::Maintain`] should compact, if any. Returns
-    /// `None` from cluster version 4 on, because the leader then proposes compactions separately.
+    /// Returns the revision up to which [`Operation::Maintain`] should compact, if any.
+    ///
+    /// Always returns `None` at cluster version 4 or later, where the leader proposes compactions
+    /// as separate commands.
     fn automatic_compaction(&self, now: ClusterTime) -> Option<Revision> {
         let keyspace = &self.v3.keyspace;
         if self.version >= ClusterVersion::V4 {

@@ -70,9 +70,9 @@ impl Store {
             _ if rights.is_all() => true,
             Op::Range(range) => rights.permits(Read, &range.range),
             Op::Put(put) => {
-                // `permits_lease` requires write access to all keys of the lease, as renewing or
-                // revoking it does. Otherwise the caller could lock out the lease's owner, by
-                // attaching a key that the owner may not write.
+                // To attach a key to a lease, the caller needs write access to all of the lease's
+                // keys. Otherwise the caller could attach a key that the lease's owner cannot
+                // write. The owner would then lose the right to renew or revoke the lease.
                 rights.permits_key(Write, &put.key)
                     && (!put.prev_kv || rights.permits_key(Read, &put.key))
                     && self.permits_lease(rights, Write, put.lease)

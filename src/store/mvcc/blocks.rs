@@ -13,8 +13,10 @@ use imbl::OrdMap;
 /// This also roughly bounds the linear scan of a watch that starts in the middle of a block.
 const BLOCK_CHANGES: usize = 1024;
 
-/// A keyspace's change history, split into blocks of consecutive revisions that watches can search
-/// by key range. `T` holds the sorted changes of one block.
+/// A keyspace's change history, split into blocks of consecutive revisions.
+///
+/// Each block caches a sorted list of its changes, so that watches can search the block by key
+/// range. `T` is the type of that list.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Blocks<T> {
     /// The complete blocks, keyed by their first revision.
@@ -28,7 +30,8 @@ pub(super) struct Blocks<T> {
 pub(super) struct Block<T> {
     pub(super) first: i64,
     pub(super) last: i64,
-    /// The block's changes, sorted lazily by the first watch that needs them.
+    /// The block's changes: first the puts, then the deletions, each sorted by key. Built when a
+    /// watch first searches this block.
     pub(super) sorted: OnceLock<T>,
 }
 

@@ -79,7 +79,7 @@ pub struct Put {
     pub ignore_lease: bool,
 }
 
-/// A request to delete all keys in a range.
+/// A v3 `DeleteRange` request. It succeeds even if the range contains no keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delete {
     pub range: KeyRange,
@@ -128,7 +128,8 @@ pub enum Operand {
     Lease(LeaseId),
 }
 
-/// The result of an [`Operation`].
+/// The result of a successful [`Operation`]. Operations that return no data, such as a compaction,
+/// yield `Done`.
 #[derive(Clone, Debug)]
 pub enum Reply {
     Kv(OpResult),
@@ -157,7 +158,8 @@ pub enum OpResult {
 }
 
 impl OpResult {
-    /// Returns whether reading and converting the result's keys takes long enough to delay other requests.
+    /// Returns whether this result has so many keys that building its response would delay other
+    /// requests.
     pub(crate) fn is_long(&self) -> bool {
         match self {
             Self::Range(view) => view.is_long(),

@@ -1,4 +1,4 @@
-//! The errors of v3 operations.
+//! The errors of v3 operations. Most have the same message as in etcd.
 
 use crate::access::ranges::NoRights;
 

@@ -203,8 +203,8 @@ pub(in crate::store) struct Decoder {
 pub(in crate::store) struct Tally {
     pub(in crate::store) keys: usize,
     pub(in crate::store) leases: usize,
-    /// The keys counted so far in the oldest retained revision. That revision may put a key several
-    /// times, but the key must count only once.
+    /// The keys from the oldest retained revision that are already counted in `keys`. This set
+    /// prevents double counting if that revision puts a key several times.
     put_at_sweep: BTreeSet<Bytes>,
 }
 
@@ -213,8 +213,8 @@ impl Tally {
         let is_put = !version.is_tombstone();
         let (is_added, is_removed) = match version.mod_revision.cmp(&swept) {
             Ordering::Less => (true, false),
-            // In the oldest retained revision, count every key that is put, new or not. The put
-            // that created the key may have been compacted away.
+            // In the oldest retained revision, count an updated key as a new key. Compaction has
+            // removed its earlier versions, so the key has not been counted yet.
             Ordering::Equal if is_put => (self.put_at_sweep.insert(version.key.clone()), false),
             Ordering::Equal => (false, self.put_at_sweep.remove(&version.key)),
             Ordering::Greater => (version.version == 1, !is_put),

@@ -28,10 +28,12 @@ const SWEEP_CHANGES: usize = 4096;
 /// its quota.
 const RETENTION: Duration = Duration::from_secs(600);
 
-/// Total size of old versions above which automatic compaction drops the versions older than [`RETENTION`].
+/// The threshold for automatic compaction. Once superseded key versions take more bytes than this,
+/// the versions older than [`RETENTION`] are dropped.
 const PAST_BYTES_MAX: usize = 64 << 20;
 
-/// The resolution of the revision timestamps that automatic compaction uses.
+/// The precision with which automatic compaction knows the age of a revision. Revisions within one
+/// such interval share a timestamp.
 const MARK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// One version of a key. A deletion is a tombstone: a version with only `key` and `mod_revision`.
@@ -291,8 +293,8 @@ impl Keyspace {
         self.swept >= revision
     }
 
-    /// Estimates how many calls of [`Keyspace::sweep`] it takes to free as many key versions as
-    /// were written after `revision`. That many calls let compaction keep up with the writes.
+    /// Returns the number of key versions written after `revision`, divided by the batch size of
+    /// `sweep`. This estimates how many sweeps are needed to keep up with those writes.
     pub(crate) fn count_sweep_steps(&self, revision: Revision) -> usize {
         let later = self.changes.range(revision + 1..);
         later.map(|(_, changes)| changes.len()).sum::<usize>() / SWEEP_CHANGES
@@ -407,7 +409,7 @@ impl Keyspace {
     }
 
     /// Frees the next batch of key versions that a compaction has made unreadable, and advances
-    /// `self.swept`. Sweeping up to a given revision gives the same state, whatever the batch
+    /// `self.swept`. The state after sweeping up to a given revision does not depend on the batch
     /// sizes.
     pub(super) fn sweep(&mut self) {
         if self.swept >= self.compacted {

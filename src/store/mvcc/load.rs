@@ -83,8 +83,9 @@ impl Store {
     /// `compacted` is the revision up to which etcd had compacted at that point in its log.
     /// Replaying a compaction updates it.
     pub(crate) fn replay_v3(&mut self, operation: &Operation, compacted: &mut Revision) {
-        // Use etcd's compaction revision during the replay. This store may have compacted further,
-        // which would fail a transaction that could still read an old revision in etcd.
+        // Temporarily use etcd's compaction revision, because this store may have compacted
+        // further. Otherwise a transaction that reads an old revision could fail here, although it
+        // succeeded in etcd.
         let store_compacted = std::mem::replace(&mut self.v3.keyspace.compacted, *compacted);
         // Ignore the result, because no client waits for a replayed operation.
         let _ = self.execute_v3(operation);

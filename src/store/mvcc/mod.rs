@@ -64,7 +64,8 @@ pub(super) struct State {
     pub(super) keyspace: Keyspace,
     leases: Leases,
     pub(super) grants: Arc<Grants>,
-    /// The URL of each member's `-v3-addr`.
+    /// The URL at which each member serves v3 clients (option `-v3-addr`), if the member has
+    /// published one.
     pub(super) urls: OrdMap<MemberId, String>,
 }
 

@@ -132,8 +132,8 @@ impl Range {
         ] != [0; 4];
         let is_key_order =
             self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend;
-        // As in etcd, a request with neither `sort_order` nor a revision filter is cut to its limit
-        // before it is sorted by `sort_target`.
+        // If the request has neither `sort_order` nor a revision filter, apply the limit before
+        // sorting the keys by `sort_target`, as etcd does.
         let wanted = if self.count_only {
             0
         } else if is_key_order || self.sort_order == SortOrder::None && !has_filter {

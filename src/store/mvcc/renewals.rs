@@ -80,7 +80,9 @@ impl Store {
         term: u64,
     ) -> Option<i64> {
         let lease = self.find_renewable_lease(caller, renewal)?;
-        // Record the term first, because lease TTLs restart after an election.
+        // Call `enter_term` first. An election restarts a lease's TTL, but only once per renewal.
+        // In the opposite order, an election that is already over would count against this renewal,
+        // and the next election would not restart the TTL.
         self.v3.leases.enter_term(term, self.clock);
         self.v3.leases.renew(lease, self.clock).ok()
     }

@@ -16,8 +16,8 @@ const SCAN_CHANGES: usize = 1000;
 /// Soft limit on the bytes of events in one watch response. The response ends at the next revision boundary.
 const RESPONSE_BYTES: usize = 256 << 10;
 
-/// The number of examined changes that one binary search counts as, towards the limit
-/// `SCAN_CHANGES`.
+/// The fixed cost of a binary search in one `Block` of the history. Each search uses up this much
+/// of the `SCAN_CHANGES` budget.
 const SEARCH_CHANGES: usize = 20;
 
 /// The parameters with which a client creates a v3 watch, corresponding to etcd's
@@ -162,9 +162,9 @@ impl WatchStream {
         self.watches.insert(id, watch);
 
         if self.progress.is_some() {
-            // Advance the pending progress notification, so that it does not predate the new watch.
-            // A reconnecting client resumes all watches from the notified revision, and would get
-            // events from before this watch existed.
+            // Advance the pending progress notification to the current revision. A reconnecting
+            // client resumes all watches from the notified revision. With an older revision, the
+            // new watch would replay events from before its creation.
             self.request_progress(latest);
         }
         Ok(id)
@@ -227,9 +227,9 @@ impl WatchStream {
         if self.waiting >= self.behind.len() {
             self.waiting = 0;
             let revision = self.progress.take()?;
-            // Drop the progress notification if any watch starts at a future revision. After a
-            // reconnect, the client would resume that watch from the notified revision, and so get
-            // events from before the requested start.
+            // Drop the progress notification if any watch starts at a future revision. A client
+            // that reconnects resumes its watches from the notified revision. That watch would then
+            // receive events from before its requested start.
             let has_begun = |watch: &Watch| watch.spec.start <= revision + 1;
             return (self.watches.values().all(has_begun)).then_some(Notice::Progress(revision));
         }
@@ -239,8 +239,10 @@ impl WatchStream {
         let cursor = watch.cursor.take()?;
 
         // If compaction has freed data that this watch needs, look for a copy of the keyspace from
-        // before the compaction. Use `<=`, because the changes at revision `swept` have lost their
-        // previous values (`prev_kv`).
+        // before the compaction.
+        //
+        // Old versions are freed up to revision `swept`. The events at `swept` itself still exist,
+        // but have lost their previous values (`prev_kv`), so compare with `<=`.
         let retained = if cursor <= synced.swept {
             self.index.lock().find_retained(self.id, cursor)
         } else {

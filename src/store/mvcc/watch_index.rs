@@ -18,9 +18,8 @@ const RETAINED_FOR: Duration = Duration::from_secs(5);
 /// retained for stalled streams.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
 
-/// The number of key comparisons that each watch and each change adds to the budget for finding the
-/// affected watches by linear search. Once the budget is spent, `mark_from` switches to binary
-/// search.
+/// The budget of key comparisons for the linear search in `mark_from`. Each watch and each examined
+/// change adds this many. Once the budget is spent, `mark_from` switches to binary search.
 const TESTS_MAX: usize = 8;
 
 /// The id of a watch within its stream.
@@ -96,8 +95,8 @@ impl WatchIndex {
         }
     }
 
-    /// Keeps a copy of `latest`, so that watches can still deliver the changes that a compaction is
-    /// about to free.
+    /// Keeps a copy of the keyspace, so that watches can still deliver the changes that a
+    /// compaction is about to discard.
     ///
     /// For example, a lagging member can apply a change and its compaction in one batch, before any
     /// watch has read the change.
@@ -115,7 +114,8 @@ impl WatchIndex {
         let keyspace = Arc::new(latest.clone());
         for marks in index.streams.values_mut() {
             marks.retained.retain(|kept| kept.strong_count() > 0);
-            // Skip a stream whose client has left a response unread for `STALLED_AFTER`.
+            // Keep the compacted changes only for responsive streams. A stream is unresponsive once
+            // its client has left a response unread for `STALLED_AFTER`.
             let is_responsive = marks
                 .busy_since
                 .is_none_or(|since| index.now < since + STALLED_AFTER);
@@ -132,15 +132,15 @@ impl WatchIndex {
     /// Returns the expired snapshots for the caller to drop, because freeing them can be slow.
     pub(crate) fn tick(&self, now: Duration) -> Vec<Arc<Keyspace>> {
         let mut index = self.lock();
-        // Measure the age of the `retained` snapshots at the previous tick instead of at `now`.
-        // Otherwise a long pause of this process would expire them before lagging watches could
-        // read them.
+        // Check for expiry against the time of the previous tick, not `now`. Otherwise, after a
+        // long pause of this process, the snapshots would expire before lagging watches could read
+        // them.
         let before = std::mem::replace(&mut index.now, now);
         let expired = (index.retained).extract_if(.., |(_, since)| before >= *since + RETAINED_FOR);
         expired.map(|(keyspace, _)| keyspace).collect()
     }
 
-    /// Returns the number of streams and the total number of watches.
+    /// Returns the number of open watch streams, and the number of watches across all of them.
     pub(crate) fn counts(&self) -> (usize, usize) {
         let index = self.lock();
         (index.streams.len(), index.watches)
@@ -206,8 +206,8 @@ impl Index {
             }
         }
 
-        // Changes remain if overlapping watch ranges have used up the comparison budget. Sort them
-        // by key, so that each range needs only one binary search.
+        // The loop above stops early if overlapping watch ranges cause too many comparisons. Sort
+        // any remaining changes by key, so that each range needs only one binary search.
         let mut rest: Vec<_> = changes.collect();
         if let Some(revision) = rest.first().map(|change| change.mod_revision) {
             rest.sort_by(|left, right| left.key.cmp(&right.key));
@@ -215,8 +215,9 @@ impl Index {
                 tested += 1;
                 let nearest = rest.get(rest.partition_point(|change| change.key < range.key));
                 if nearest.is_some_and(|change| range.contains(&change.key)) {
-                    // `revision` can precede this range's first change. Reading from there is
-                    // harmless, because a watch skips the changes outside its range.
+                    // Wake this range's watches, and have them read from the oldest revision in
+                    // `rest`. Starting too early is harmless, because a watch skips changes outside
+                    // its range.
                     mark(group, revision);
                 }
             }

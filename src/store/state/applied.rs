@@ -5,7 +5,8 @@ use imbl::OrdMap;
 use crate::cluster::MemberId;
 use crate::store::CommandId;
 
-/// The maximum number of ranges in which a member's applied sequence numbers are stored.
+/// The maximum number of ranges stored per member. Each range covers consecutive sequence numbers
+/// of applied commands.
 ///
 /// Above the limit, the two oldest ranges are merged: 0-5 and 8-9 become 0-9. If command 6 or 7
 /// still arrives, it is dropped as a duplicate.
@@ -135,8 +136,8 @@ fn insert(runs: &mut Runs, number: u64) -> bool {
     true
 }
 
-/// Returns whether `runs` covers every sequence number. The store marks a member as removed by
-/// recording all of that member's possible sequence numbers as applied.
+/// Returns whether `runs` covers every possible sequence number, which is how the store marks a
+/// removed member.
 fn is_all(runs: &Runs) -> bool {
     runs.get(&0) == Some(&u64::MAX)
 }

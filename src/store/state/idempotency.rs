@@ -99,8 +99,9 @@ impl IdempotencyCache {
         self.cache(request, hash);
     }
 
-    /// Returns whether `request` is valid as the next request read from a snapshot. Its idempotency
-    /// key must be new, and the requests in its queue must stay in chronological order.
+    /// Returns whether `request`, read from a snapshot, can be appended to the cache. Its
+    /// idempotency key must be new, and it must not be older than the last entry of the eviction
+    /// queue that it would join.
     pub(crate) fn is_next(&self, request: &AnsweredRequest) -> bool {
         let last = self.queues[self.queue_of(request)].by_age.back();
         last.is_none_or(|(last, _)| last.time <= request.time) && self.find(&request.key).is_none()
@@ -145,8 +146,7 @@ impl IdempotencyCache {
             .map(|(request, _)| &**request)
     }
 
-    /// Returns a hash of all cached responses, and of the records of which idempotency keys were
-    /// used.
+    /// Returns a hash that covers the cached responses and the list of used idempotency keys.
     pub(crate) fn hash(&self) -> u64 {
         let receipts = self.receipts.as_ref().map_or(0, Receipts::hash);
         self.queues

@@ -1,4 +1,4 @@
-//! The members of the cluster, according to the membership entries of the log.
+//! The store's table of cluster members and their client URLs, built by applying the Raft log.
 
 use imbl::OrdMap;
 
@@ -11,7 +11,6 @@ pub(crate) struct Members {
     client_urls: OrdMap<MemberId, Vec<String>>,
 }
 
-/// A member's entry in the table of members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) member: Member,

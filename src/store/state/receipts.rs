@@ -52,7 +52,7 @@ impl Receipt {
     }
 }
 
-/// The records of the idempotency keys that were used, oldest first. A clone is cheap.
+/// The recently used idempotency keys, oldest first. A clone is cheap.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Receipts {
     by_age: Vector<Receipt>,

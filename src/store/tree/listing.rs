@@ -64,7 +64,7 @@ impl FoundNode {
         self
     }
 
-    /// Returns true for a directory, and false for a key that holds a value.
+    /// Returns whether the node was a directory at the time of the read.
     pub fn is_directory(&self) -> bool {
         self.node.is_directory()
     }

@@ -68,7 +68,7 @@ impl Tree {
         self.totals.bytes
     }
 
-    /// Returns a hash of all nodes, except the root, which never changes.
+    /// Returns a hash of the tree's nodes. The root node is left out, because it never changes.
     pub(super) fn hash(&self) -> u64 {
         self.totals.hash
     }
@@ -129,8 +129,6 @@ impl Tree {
         Ok(Some((key, before)))
     }
 
-    /// Subtracts the replaced node `before` from `self.totals`, and updates `self.deadlines` with
-    /// the new node's `deadline`.
     fn account_for_replaced(
         &mut self,
         path: &Path,

@@ -32,7 +32,8 @@ pub enum PathError {
     /// has two.
     #[error("the key has more than {PATH_LEVELS_MAX} levels")]
     TooDeep,
-    /// The key contains a NUL byte, so it could not be passed as a command-line argument.
+    /// The key contains a NUL byte. Such keys are rejected because a command-line argument cannot
+    /// contain NUL.
     #[error("the key contains a NUL")]
     Nul,
     /// The argument of `Path::child` is not exactly one path component.
@@ -41,7 +42,7 @@ pub enum PathError {
 }
 
 impl Path {
-    /// Returns the path `/`, which has depth 0.
+    /// Returns `/`, the only path without a parent.
     pub fn root() -> Self {
         Self {
             depth: 0,
@@ -140,7 +141,7 @@ impl Path {
         usize::from(self.depth)
     }
 
-    /// Returns whether this path is `/`.
+    /// Returns whether this path is `/`, which cannot be replaced or deleted.
     pub fn is_root(&self) -> bool {
         self.depth == 0
     }

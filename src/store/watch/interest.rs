@@ -8,7 +8,7 @@ use crate::store::{Event, Path};
 pub struct Interest {
     /// The watched key, which does not have to exist.
     pub path: Path,
-    /// Whether events below the key match too.
+    /// Whether changes to the key's descendants also match, except for hidden ones (see `matches`).
     pub recursive: bool,
 }
 
@@ -38,10 +38,12 @@ impl Interest {
         // To see a change to a directory, it is enough to have read access to the keys below it.
         let may_list =
             |path: &Path| may_read(path) || rules.allows_below(caller, Need::Read, path.text());
-        // That is not enough if the directory replaced a file, whose value the event would reveal.
+        // If the directory replaced a file, `may_list` is not enough, because the event would
+        // reveal the file's value.
         let before = event.prev_node.as_ref();
         let has_value = before.is_some_and(|before| before.value.is_some());
-        // The last case covers the removal of a directory that contained the watched key.
+        // Also check `event.removed`, because the event could have deleted a directory that
+        // contained the watched key.
         may_read(&event.node.path)
             || event.node.directory && !has_value && may_list(&event.node.path)
             || event.removed.binary_search(&self.path).is_ok() && may_list(&self.path)

@@ -56,7 +56,7 @@ impl<T> WatcherIndex<T> {
         self.count
     }
 
-    /// Returns whether no key is being watched.
+    /// Returns whether no key has a watcher on this member.
     pub fn is_empty(&self) -> bool {
         self.count == 0
     }

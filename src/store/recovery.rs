@@ -90,15 +90,18 @@ impl Store {
         choose_revision(current, self.read_wall_clock(), now.as_nanos())
     }
 
-    /// Returns how many IDs to skip before the first record of the audit log. Returns 0 unless the
-    /// cluster was restored or recovered.
+    /// Returns how many IDs to skip before the first record of the audit log.
     ///
-    /// Even if the backup has no audit log, the original cluster could have written audit records
-    /// after the backup was taken. Their IDs must not be reused.
+    /// This store may have been restored or recovered from data that was saved before the original
+    /// cluster wrote its first audit record. The IDs that the original cluster went on to issue
+    /// must not be reused.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
         // The number of issued IDs is unknown, so overestimate it: assume one ID every
-        // `REVISION_NANOS` from `REVISION_EPOCH` until the restore. The restore has set
-        // `self.index` to the Unix time in microseconds.
+        // `REVISION_NANOS` from `REVISION_EPOCH` until the recovery. Read the time of the recovery
+        // from `self.index`, which `skip_to` set to the Unix time in microseconds.
+        //
+        // If no recovery has set the index from the clock, the index is so small that the
+        // subtraction saturates, and the result is 0.
         (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
     }
 

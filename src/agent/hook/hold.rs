@@ -11,8 +11,8 @@ use super::notify::Notify;
 use super::status::{self, Hold};
 use crate::host::atomic_file;
 
-/// The extension of the file that `etcdctl hook accept` writes, to resume a hook that paused
-/// because its cluster was replaced. The file holds the new cluster's ID.
+/// The extension of the marker file that `etcdctl hook accept` writes to resume a held hook. The
+/// file contains the new cluster's ID.
 pub(super) const ACCEPT: &str = "accept";
 
 #[derive(Debug, thiserror::Error)]
@@ -24,17 +24,17 @@ pub(crate) enum AcceptError {
 }
 
 impl Hold {
-    /// Returns whether an operator has run `etcdctl hook accept` to resume the hook, which had
-    /// paused because its cluster was replaced. `state` is the path of the hook's state file.
+    /// Returns whether an operator has run `etcdctl hook accept` to resume the hook, which was held
+    /// because its cluster was replaced. `state` is the path of the hook's state file.
     pub(super) fn is_accepted(&self, state: &Path) -> bool {
         fs::read_to_string(state.with_extension(ACCEPT)).is_ok_and(|id| id == self.cluster)
     }
 }
 
-/// Records in the hook's status whether the hook is paused, and logs any change.
+/// Records in the hook's status whether the hook is held (paused), and logs any change.
 ///
-/// A hook pauses if its cluster is replaced by one that lacks the hook's keys. `hold` describes the
-/// missing keys, and is `None` if the hook is not paused. `state` is the path of the hook's state
+/// A hook is held if its cluster is replaced by one that lacks the hook's keys. `hold` describes
+/// the missing keys, and is `None` if the hook is not held. `state` is the path of the hook's state
 /// file.
 pub(super) fn report(
     hold: Option<&Hold>,
@@ -45,7 +45,7 @@ pub(super) fn report(
 ) {
     let before = notify.update(name, |status| {
         if hold.is_some() {
-            // The hook is paused because its cluster was replaced. Clear the store index, which is
+            // The hook is held because its cluster was replaced. Clear the store index, which is
             // valid only in the old cluster.
             status.index = None;
         }
@@ -53,9 +53,9 @@ pub(super) fn report(
     });
 
     let Some(hold) = hold else {
-        // The hook is not paused, so remove the file that `etcdctl hook accept` writes to resume
-        // it. Ignore errors: the file holds a cluster ID, so a leftover file cannot resume the hook
-        // on a different cluster.
+        // The hook is not held, so remove any marker file that `etcdctl hook accept` wrote to
+        // resume it. Ignore errors: a leftover marker cannot resume the hook on a different
+        // cluster, because `is_accepted` requires the marker to contain the current cluster's ID.
         let _ = fs::remove_file(state.with_extension(ACCEPT));
         if before.is_some() {
             print(Some(name), "no longer held; following the cluster");
@@ -76,10 +76,10 @@ pub(super) fn report(
     }
 }
 
-/// Resumes hooks that have paused because a replacement cluster lacks their keys. A marker file in
-/// the state `directory` tells each hook to follow the new cluster anyway.
+/// Resumes hooks that are held because a replacement cluster lacks their keys. A marker file in the
+/// state `directory` tells each hook to follow the new cluster anyway.
 ///
-/// An empty `names` selects all paused hooks. Returns the names of the selected hooks.
+/// An empty `names` selects all held hooks. Returns the names of the selected hooks.
 pub(crate) fn accept_cluster(
     directory: &Path,
     names: &[String],

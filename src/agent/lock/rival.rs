@@ -104,7 +104,8 @@ impl Rivals {
             // That process could still hold the lock.
             _ if self.has_seen_any => false,
             Err(Unread::Hidden(_)) => true,
-            // If connections to the v2 API keep failing, assume that the server has only v3.
+            // If this process locks in v3, the failed read went to the v2 API. If those connections
+            // keep failing, assume that the server has only v3, and run the job.
             Err(Unread::Disconnected(_)) => is_lasting && self.api == Api::V3,
             Ok(_) | Err(Unread::Unavailable(_)) => false,
         };

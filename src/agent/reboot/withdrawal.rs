@@ -47,9 +47,10 @@ impl DrainProgress {
 
         for service in &items.services {
             if service.is_settling {
-                // The hooks that watch a service in `needs_followers` must confirm that they have
-                // removed this instance, so that the reboot drops no traffic. The confirmation is
-                // optional if the instance's health check is already failing.
+                // If this service is listed in `needs_followers`, require the hooks that watch it
+                // (such as a load balancer's) to confirm that traffic no longer goes to this host's
+                // instance. The confirmation is optional if the instance's health check is already
+                // failing.
                 let is_required = contains_key(needs_followers, service.key_or_name())
                     && service.is_failing != Some(true);
                 progress.add_settling(service, is_required, age);

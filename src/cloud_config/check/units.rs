@@ -104,7 +104,8 @@ impl Verb {
         }
     }
 
-    /// Returns the command's name in systemctl(1).
+    /// Returns the verb to pass to systemctl(1). It differs from [`Self::word`] only for
+    /// `ReloadOrTryRestart`, which systemctl calls `try-reload-or-restart`.
     pub fn systemctl_word(self) -> &'static str {
         match self {
             Self::ReloadOrTryRestart => "try-reload-or-restart",

@@ -8,7 +8,8 @@ use crate::cloud_config::report::{Position, Report};
 pub struct Unit {
     /// The position of the item's first line in the document.
     pub position: Position,
-    /// The name of the unit, such as `etcd.service`.
+    /// The unit's file name, including its type suffix, such as `etcd.service`. A unit with a
+    /// missing or empty name is ignored.
     pub name: Option<Located<String>>,
     /// The content of the unit file; `None` to keep an existing file.
     pub content: Option<String>,

@@ -36,8 +36,9 @@ pub(super) struct WaitTargets {
     /// The version that hosts must apply, for each set of watched keys: a store index, and the
     /// digest of the values at that index.
     states: BTreeMap<Vec<Subject>, (u64, String)>,
-    /// The index of the last recorded change to each set of watched keys. A host that cannot be
-    /// checked in any other way counts as up to date once it has applied this index.
+    /// The index of the last recorded change to each set of watched keys. This is the index that a
+    /// host must apply if it cannot answer a probe (a request to reread its keys) and the digest of
+    /// its keys is hidden from this user. If `None`, the index in `states` is used instead.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
     /// The progress of each awaited hook, as reported by the cluster. Empty below cluster version
@@ -99,8 +100,7 @@ impl WaitTargets {
     }
 
     /// Looks up the index of the last change to the watched keys, if the change history tracks
-    /// them. A host that cannot be checked in any other way counts as up to date once it has
-    /// applied that index.
+    /// them, and stores it in `self.changes`.
     ///
     /// Call this after [`WaitTargets::read`].
     pub(super) async fn read_changes(&mut self, session: &Session, overview: &Overview) {

@@ -13,8 +13,9 @@ use crate::cluster::Address;
 use crate::membership::client::list_reasons;
 use crate::net::liveness::Freshness;
 
-/// The timeout for each further response, once a search has found an unhealthy member to fall back
-/// on. It keeps an unresponsive member from delaying the next health check.
+/// The time to wait for the next response from any address still being polled, once the search has
+/// an unhealthy member to fall back on. This limit keeps an unresponsive address from delaying the
+/// next health check.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
 /// The lowest store index of a recovered or restored cluster. A recovery or restore makes the index

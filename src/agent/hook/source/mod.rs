@@ -99,8 +99,8 @@ impl KeyHooks {
         }
 
         // Decide again which hooks to run, even if the prefixes are unchanged, because a local hook
-        // file may have been added or removed. A local file overrides a hook of the same name that
-        // is stored in a key.
+        // file may have been added or removed. If a local file and a key in the cluster both define
+        // a hook with the same name, the local definition is used.
         self.choose_hooks();
     }
 

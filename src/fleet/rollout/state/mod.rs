@@ -178,8 +178,9 @@ impl FleetState {
         host: &str,
         hook: &'a HookSettings,
     ) -> impl Iterator<Item = (&'a String, &'a ServiceInstance)> + Clone + use<'a> {
-        // Skip an instance if its service has failed over to another host, or if an operator has
-        // told rollouts to continue without this host.
+        // `is_remembered` excludes an instance if its service has failed over to another host, or
+        // if an operator has told rollouts to continue without this host. `affects` excludes an
+        // instance if the hook has a `services` setting that does not name the instance's service.
         self.instances_of(host).filter(|(key, instance)| {
             instance.health.is_remembered() && hook.affects(key, instance)
         })

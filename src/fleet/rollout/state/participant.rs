@@ -563,8 +563,8 @@ impl Participant {
             // turn, because the daemon could have restarted since then.
             turn.holder = None;
         } else if self.priority != Priority::Released {
-            // `Released` hosts are exempt, because an operator has told the rollout to continue
-            // without them.
+            // Assume that the host has taken a turn since the backup. Do not assume this for a
+            // `Released` host, because an operator has told the rollout to continue without it.
             self.state = ParticipantState::Unconfirmed {
                 turn: Turn::assumed(revision),
                 in_backup: Box::new(std::mem::take(&mut self.state)),

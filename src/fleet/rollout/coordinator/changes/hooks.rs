@@ -374,8 +374,8 @@ impl<'a> KnownHook<'a> {
             .map(|(key, _)| key.clone())
     }
 
-    /// Returns the progress of a running hook that has yet to apply a key change successfully.
-    /// `since` is the store index just before that change.
+    /// Returns this hook's progress in applying the key change made just after store index `since`.
+    /// The caller has already ruled out that the hook has applied that change successfully.
     fn rate_turn(&self, rollout: &Rollout, participant: &Participant, since: u64) -> HookResult {
         let phase = participant.state.phase();
         let latest = participant.wanted().unwrap_or(&participant.view);

@@ -92,9 +92,8 @@ impl Store {
 
     /// Returns how many IDs to skip before the first record of the audit log.
     ///
-    /// This store may have been restored or recovered from data that was saved before the original
-    /// cluster wrote its first audit record. The IDs that the original cluster went on to issue
-    /// must not be reused.
+    /// After a restore or recovery, the log may be empty only because its records were lost. Their
+    /// IDs must not be reused.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
         // The number of issued IDs is unknown, so overestimate it: assume one ID every
         // `REVISION_NANOS` from `REVISION_EPOCH` until the recovery. Read the time of the recovery

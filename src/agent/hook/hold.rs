@@ -53,9 +53,9 @@ pub(super) fn report(
     });
 
     let Some(hold) = hold else {
-        // The hook is not held, so remove any marker file that `etcdctl hook accept` wrote to
-        // resume it. Ignore errors: a leftover marker cannot resume the hook on a different
-        // cluster, because `is_accepted` requires the marker to contain the current cluster's ID.
+        // Remove the marker file of `etcdctl hook accept`, which is no longer needed. Ignore
+        // errors: the marker names one cluster ID, so it has no effect if the cluster is replaced
+        // again.
         let _ = fs::remove_file(state.with_extension(ACCEPT));
         if before.is_some() {
             print(Some(name), "no longer held; following the cluster");

@@ -207,9 +207,8 @@ fn find_intended_path(root: &Node, entry: &Entry<'_>) -> Option<String> {
     let meant = paths.find(|path| {
         path.len().abs_diff(given.len()) <= 1 && strsim::osa_distance(path, given) <= 1
     })?;
-    // If `given` differs from `meant`, treat it as a typo unless the document also contains
-    // `:<given>`. That text probably belongs to systemd's `LoadCredential=NAME:PATH`, which means
-    // that the path is intentional.
+    // A similar path is not a typo if the document also uses it in systemd's
+    // `LoadCredential=NAME:PATH`. Detect that by searching for `:PATH`.
     (meant == given || !has_text(root, &format!(":{given}"))).then_some(meant)
 }
 

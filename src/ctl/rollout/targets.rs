@@ -36,9 +36,10 @@ pub(super) struct WaitTargets {
     /// The version that hosts must apply, for each set of watched keys: a store index, and the
     /// digest of the values at that index.
     states: BTreeMap<Vec<Subject>, (u64, String)>,
-    /// The index of the last recorded change to each set of watched keys. This is the index that a
-    /// host must apply if it cannot answer a probe (a request to reread its keys) and the digest of
-    /// its keys is hidden from this user. If `None`, the index in `states` is used instead.
+    /// The index of the last recorded change to each set of watched keys, if known.
+    ///
+    /// The command waits for this index on hosts that are too old to confirm their files, if the
+    /// user cannot compare digests either.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
     /// The progress of each awaited hook, as reported by the cluster. Empty below cluster version

@@ -13,9 +13,9 @@ use crate::cluster::Address;
 use crate::membership::client::list_reasons;
 use crate::net::liveness::Freshness;
 
-/// The time to wait for the next response from any address still being polled, once the search has
-/// an unhealthy member to fall back on. This limit keeps an unresponsive address from delaying the
-/// next health check.
+/// The time to keep waiting for a healthy member after the search has found an unhealthy one. Each
+/// response restarts the wait. The limit keeps an unresponsive address from delaying the next
+/// health check.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
 /// The lowest store index of a recovered or restored cluster. A recovery or restore makes the index

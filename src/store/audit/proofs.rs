@@ -126,8 +126,8 @@ impl Store {
     /// Records whether each value in `written` has an authenticated author. Used for writes other
     /// than `apply` and `undo`.
     ///
-    /// Returns the keys that had an authorship proof before this write. The caller saves them in
-    /// the audit record, so that undoing the write cannot give a proof to a value that had none.
+    /// Returns the keys whose previous values had an authenticated author. An undo of this write
+    /// can restore that status only for these keys.
     pub(super) fn prove_write(
         &mut self,
         api: Api,

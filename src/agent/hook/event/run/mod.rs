@@ -353,8 +353,9 @@ impl Run {
                     self.lookout.set_omitted(self.omitted.len());
                 }
 
-                // Mark all received events as pending before any command runs. Several events can
-                // share one v3 revision, which must count as handled only after the last of them.
+                // Register all events as pending (`take_item`) before any command runs. Several
+                // events can share one v3 revision, which must not count as handled while one of
+                // them is pending.
                 let new = items.into_iter().filter(|item| self.ledger.take_item(item));
                 self.backlog.extend(new);
                 self.ledger.skip_to(index);

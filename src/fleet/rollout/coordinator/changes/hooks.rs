@@ -374,8 +374,8 @@ impl<'a> KnownHook<'a> {
             .map(|(key, _)| key.clone())
     }
 
-    /// Returns this hook's progress in applying the key change made just after store index `since`.
-    /// The caller has already ruled out that the hook has applied that change successfully.
+    /// Returns the progress of a change that this hook has not yet applied successfully. `since` is
+    /// the store index before the change.
     fn rate_turn(&self, rollout: &Rollout, participant: &Participant, since: u64) -> HookResult {
         let phase = participant.state.phase();
         let latest = participant.wanted().unwrap_or(&participant.view);

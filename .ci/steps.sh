@@ -27,7 +27,7 @@ seed_tests=(every_seed_holds the_bugs_of_hosts_are_caught)
 # Optimized like the packages, but without LTO. In one codegen unit, so that counts of instructions do not depend on how the
 # modules are partitioned.
 export CARGO_PROFILE_RELEASE_OPT_LEVEL=3 CARGO_PROFILE_RELEASE_CODEGEN_UNITS=1
-# Extend the setting of .cargo/config.toml, so that rustc also keeps the pages that it has freed.
+# Use the options of .cargo/config.toml plus `dirty_decay_ms`, so that rustc keeps the pages that it has freed.
 export MALLOC_CONF=thp:always,metadata_thp:always,dirty_decay_ms:-1,narenas:1
 
 # count_build_jobs: print the number of compilers for the release build and for the debug build. A whole run has both at
@@ -74,7 +74,7 @@ start_jobs_before() {
   if [ "$1" = instructions ] && is_selected packages; then
     niceness=0 start_job hosts bash -ec '. tests/system/hosts.sh; hosts_base; hosts_cloud_base; hosts_etcd_base'
   fi
-  # These only compute, and the suites from here on mostly wait.
+  # The simulation only computes, and the suites from here on mostly wait.
   if [ "$1" = faults ] && is_selected simulation; then
     await_release
     start_job simulation env OXETCD_SEEDS="${CI_SEEDS:-1000}" "$programs/examples/seeds"
@@ -107,7 +107,7 @@ start_jobs_before() {
   fi
   # After the last use of the debug programs, which this moves away.
   if [ "$1" = dependencies ] && is_selected install; then
-    # With an example, the dependencies have the features of `cargo test`, whose build is then reused.
+    # Reuse the build of `cargo test`: `--debug` selects its profile, and the example ensures the same features in dependencies.
     start_job install cargo install --quiet --locked --path . --bins --example bare-server --debug --root "$work/installed"
   fi
 }

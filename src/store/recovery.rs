@@ -92,8 +92,8 @@ impl Store {
 
     /// Returns how many IDs to skip before the first record of the audit log.
     ///
-    /// After a restore or recovery, the log may be empty only because its records were lost. Their
-    /// IDs must not be reused.
+    /// After a restore or recovery, an empty log may have lost its records. Their IDs must not be
+    /// reused.
     pub(super) fn count_ids_before_recovery(&self) -> u64 {
         // The number of issued IDs is unknown, so overestimate it: assume one ID every
         // `REVISION_NANOS` from `REVISION_EPOCH` until the recovery. Read the time of the recovery

@@ -36,10 +36,10 @@ pub(super) struct WaitTargets {
     /// The version that hosts must apply, for each set of watched keys: a store index, and the
     /// digest of the values at that index.
     states: BTreeMap<Vec<Subject>, (u64, String)>,
-    /// The index of the last recorded change to each set of watched keys, if known.
+    /// The index of the last recorded change to each set of watched keys.
     ///
-    /// The command waits for this index on hosts that are too old to confirm their files, if the
-    /// user cannot compare digests either.
+    /// The command waits for this index if the host or cluster is too old to confirm files, and the
+    /// user cannot compare digests either. If `None`, it waits for the index in `states`.
     changes: BTreeMap<Vec<Subject>, Option<u64>>,
     probes: BTreeMap<Group, RolloutProbe>,
     /// The progress of each awaited hook, as reported by the cluster. Empty below cluster version

@@ -14,8 +14,8 @@ use crate::membership::client::list_reasons;
 use crate::net::liveness::Freshness;
 
 /// The time to keep waiting for a healthy member after the search has found an unhealthy one. Each
-/// response restarts the wait. The limit keeps an unresponsive address from delaying the next
-/// health check.
+/// response or error restarts the wait. The limit keeps an unresponsive address from delaying the
+/// next health check.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
 
 /// The lowest store index of a recovered or restored cluster. A recovery or restore makes the index

@@ -29,6 +29,9 @@ END
 
   # recover prints the command for the others, and a wrong address changes nothing.
   for host in h2 h3; do host_run "$host" systemctl stop etcd; done
+  # The last member to stop may transfer its leadership to h1, which shows no leader for a moment and then leads.
+  # Wait for a write to fail, so that this moment is not taken for the loss of the quorum.
+  put h1 /without-quorum yes && fail "a write succeeded without a quorum"
   within 20 has_no_leader h1
   host_run h1 etcdctl recover --yes | grep -F -- "--join $(host_address h1):2380 "
   host_run h2 etcdctl recover --yes --join "$(host_address h1):4001" && fail "a client port was accepted"

@@ -57,7 +57,7 @@ struct Reboot<'a, S> {
     drained_at: Option<Instant>,
     /// The reason why this reboot waits in the cluster's queue, and the time at which that reason first appeared.
     queued: Option<(Obstacle, Instant)>,
-    /// How long to wait for a load balancer's hook, or a similar one, to recover from a failure and
+    /// The timeout for a load balancer's hook, or a similar one, to recover from a failure and
     /// drop this host's services. After this time, the reboot attempt is cancelled and then
     /// retried.
     follower_grace: Duration,

@@ -14,7 +14,7 @@ use crate::fleet::rollout::to_service_keys;
 /// down.
 const DRAIN_TIMEOUT: Duration = DRAIN_GRACE.saturating_add(Duration::from_secs(5));
 
-/// How long a reboot waits, after `stop-delay`, for a hook (such as a load balancer's) to confirm
+/// A reboot's timeout, after `stop-delay`, for a hook (such as a load balancer's) to confirm
 /// the removal of this host's service. The reboot then proceeds with a warning.
 ///
 /// This timeout does not apply if the cluster requires the confirmation, as it normally does for a

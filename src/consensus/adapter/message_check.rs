@@ -8,7 +8,7 @@ use crate::consensus::message::{Forwarded, RaftKind, RaftMessage};
 use crate::store::codec;
 use crate::wal::Configuration;
 
-/// How far a message's term may be ahead of the local term. Without a limit, one message with the
+/// The maximum lead of a message's term over the local term. Without a limit, one message with the
 /// largest possible term would prevent all further elections, because terms never decrease.
 ///
 /// Real elections would take 19 days to open such a gap, even at ten a second.

@@ -16,7 +16,7 @@ use crate::consensus::message::{Body, Forwarded, Message};
 use crate::store::mvcc::{self, Operation};
 use crate::store::{ClusterTime, Command, CommandId, WallTime, codec};
 
-/// How far the stored offset between cluster time and wall time can drift before the leader
+/// The maximum drift of the stored offset between cluster time and wall time before the leader
 /// corrects it. The usual clock skew between hosts stays below this limit.
 const WALL_CLOCK_ERROR_MAX: Duration = Duration::from_secs(10);
 

@@ -54,7 +54,7 @@ const EXTENSION_MAX: Duration = Duration::from_secs(10 * 60);
 /// service is still not announced after this time, the `healthy-for` countdown pauses.
 const FIRST_CHECK_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a turn waits for a service to be announced again if a newer change is pending. The turn
+/// A turn's timeout for a service to be announced again if a newer change is pending. The turn
 /// then ends, so that the newer change can be applied.
 ///
 /// The time counts from the end of the `healthy-for` period.

@@ -30,8 +30,8 @@ pub(crate) const SETTLE_MAX: Duration = Duration::from_secs(3);
 /// The maximum number of attempts to read several keys consistently, at the same store index.
 const ATTEMPTS_MAX: usize = 8;
 
-/// How many of the `ATTEMPTS_MAX` attempts replay events to bring all keys to the same index. The
-/// remaining attempts instead read the keys twice, and check that nothing has changed.
+/// The number of attempts, out of `ATTEMPTS_MAX`, that replay events to bring all keys to the same
+/// index. The remaining attempts instead read the keys twice, and check that nothing has changed.
 const REPLAYS_MAX: usize = 2;
 
 #[derive(Debug, thiserror::Error)]

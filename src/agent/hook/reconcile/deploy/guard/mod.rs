@@ -44,7 +44,7 @@ const STALE_PAUSE: Duration = Duration::from_millis(500);
 /// The pause between two attempts to save the last good files.
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
 
-/// How often a hook checks whether to abandon a change that a restart interrupted. The change is
+/// The interval of checks whether to abandon a change that a restart interrupted. The change is
 /// abandoned if the hook's definition in the cluster has become unusable.
 const STRANDED_PAUSE: Duration = Duration::from_secs(1);
 

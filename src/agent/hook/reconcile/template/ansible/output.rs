@@ -10,7 +10,7 @@ use super::mutable::has_written_order;
 use super::python::{self, is_list, is_mapping, is_omitted};
 use crate::agent::hook::reconcile::template::text::{check_defined, check_depth};
 
-/// What a template, macro or block has printed so far, which decides the type of its result. As in
+/// The output of a template, macro or block so far, which decides the type of its result. As in
 /// Ansible, a macro that prints only a list returns that list instead of a string.
 #[derive(Default)]
 enum Printed {

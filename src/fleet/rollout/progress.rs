@@ -59,6 +59,12 @@ pub(crate) struct HookFailure {
     pub(crate) reason: String,
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_rolling_back: bool,
+    /// The number that orders this failure among the hook's rollout steps: the value of
+    /// `Request::seen` when the failure was last the hook's current result.
+    ///
+    /// `None` if the cluster has answered no step of this process, or if the host runs release 0.4.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) seen: Option<u64>,
 }
 
 impl KeyScope {

@@ -55,6 +55,9 @@ pub(crate) struct HookFacts {
     /// is already down (see [`TurnTerms::is_degraded`]).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) was_failing: Option<bool>,
+    /// The value of `HookProgress::is_edited` at this step. Releases before 0.5.0 do not send it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) is_edited: Option<bool>,
 }
 
 /// The last output lines of a hook's failed command or check. They may contain secrets, so members

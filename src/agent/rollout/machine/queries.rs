@@ -56,6 +56,12 @@ impl Machine {
             index,
             reason: reason.clone(),
             is_rolling_back,
+            seen: self.seen(),
         })
+    }
+
+    /// Returns the revision of the rollout records in the cluster's last response, if any.
+    pub(crate) fn seen(&self) -> Option<u64> {
+        (self.seen > 0).then_some(self.seen)
     }
 }

@@ -148,6 +148,7 @@ impl Guard {
                 index,
                 reason: self.find_verify_failure()?.clone(),
                 is_rolling_back: false,
+                seen: self.machine.seen(),
             });
         }
 

@@ -338,6 +338,8 @@ impl Guard {
     /// the state machine does not know, such as this host's announced services.
     pub(super) async fn take_step(&mut self, mut request: Request) {
         let facts = request.hook.get_or_insert_default();
+        self.update_progress(|progress| facts.is_edited = Some(progress.is_edited));
+
         let is_ask = matches!(request.step, RolloutStep::Ask { .. });
         match &request.step {
             // List this host's announced services in a request for a turn, so that the cluster

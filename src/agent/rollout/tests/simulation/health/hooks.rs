@@ -284,6 +284,12 @@ impl World {
             return;
         }
 
+        if self.hosts[hook.host].release == Release::Current
+            && let Some(facts) = &mut request.hook
+        {
+            facts.is_edited = Some(hook.reported.is_edited);
+        }
+
         let mut origin = self.origin(hook.host);
         if self.hosts[hook.host].release == Release::Oldest {
             request.hook = None;

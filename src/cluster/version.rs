@@ -31,8 +31,11 @@ impl ClusterVersion {
     /// The coordinator: the leader decides on rollouts, drains and reboots, and the log holds only the resulting records.
     pub(crate) const V6: Self = Self(6);
 
+    /// Queued changes, and the records with which the coordinator decides from evidence, such as remembered followers.
+    pub(crate) const V7: Self = Self(7);
+
     /// The highest version that this program supports.
-    pub(crate) const LATEST: Self = Self::V6;
+    pub(crate) const LATEST: Self = Self::V7;
 
     /// Returns the version with this number, if this program supports it.
     pub(crate) fn supported(number: u64) -> Option<Self> {

@@ -5,6 +5,7 @@
 //! - `run` has the main loop.
 //! - `plan` has the hook's settings.
 //! - `schedule` decides when the hook acts.
+//! - `edits` has the digests that reveal edited settings.
 //! - `versions` handles edits to a hook that is defined in a key.
 //! - `commands` supports one-off commands such as `etcdctl hook write`.
 //!
@@ -22,6 +23,7 @@
 mod commands;
 mod deploy;
 mod digest;
+mod edits;
 pub(super) mod keys;
 mod link;
 mod output;

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::digest::digest;
 use super::output::{self, Signature, WriteError};
 use super::schedule::Wait;
 use super::template::engine::{OrderVerdicts, Variables};
@@ -239,49 +238,6 @@ impl StatePlan {
     /// Returns the path of the marker file that `hook retry` creates to request a retry.
     pub(super) fn retry_path(&self) -> PathBuf {
         self.state.with_extension(RETRY)
-    }
-
-    /// Returns a digest that identifies the change being attempted. It combines `rendered`, the
-    /// digest of the rendered files, with the settings that affect success, such as the command.
-    pub(super) fn digest_try(&self, rendered: &str) -> String {
-        let mut parts = vec![rendered.as_bytes().to_vec()];
-        for spec in [&*self.spec].into_iter().chain(&self.verify) {
-            let words = spec.words.iter();
-            parts.extend(words.map(|word| word.as_encoded_bytes().to_vec()));
-        }
-
-        let variables = self.spec.environment.iter();
-        let files = self.files.iter().map(|file| {
-            let ids = [file.mode, file.owner.user, file.owner.group];
-            format!(
-                "{} {:?}",
-                file.dest.display(),
-                ids.map(|id| id.unwrap_or(u32::MAX))
-            )
-        });
-        let settings = variables
-            .map(|(name, value)| format!("{name}={value}"))
-            .chain(files)
-            .chain(self.spec.user.iter().map(|user| user.name.clone()))
-            .chain(self.spec.timeout.map(|limit| limit.as_millis().to_string()))
-            .chain(
-                self.hook
-                    .healthy_for
-                    .map(|hold| hold.as_millis().to_string()),
-            );
-        parts.extend(settings.map(String::into_bytes));
-
-        let turn = &self.hook.turn;
-        if let Some(limit) = turn.verify_timeout {
-            parts.push(format!("verify-timeout={}", limit.as_millis()).into_bytes());
-        }
-        if let Some(names) = &turn.services {
-            parts.push(
-                format!("services={} withdraw={}", names.join(","), turn.withdraws).into_bytes(),
-            );
-        }
-
-        digest(parts.iter().map(Vec::as_slice))
     }
 
     /// Returns whether the hook has `drift: report`, and so does not overwrite external edits.

@@ -23,7 +23,7 @@ use crate::yaml::strict::explain;
 const UNKNOWN_KEYS_MAX: usize = 20;
 
 /// The parsed and validated settings of a hook's YAML definition.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hook {
     pub(crate) api: Api,
     /// The key to watch, without a trailing slash. A v2 key always starts with a slash.
@@ -56,7 +56,8 @@ pub struct Hook {
     /// Whether the command runs once per batch of changes, instead of once per change.
     pub(crate) once: bool,
     pub(crate) wait: Wait,
-    /// Warnings about valid settings that are probably mistakes.
+    /// Warnings about valid settings that are probably mistakes. Their text is part of the hook's
+    /// stored identity, so add a new warning to [`Hook::list_warnings`] instead.
     pub(crate) warnings: Vec<&'static str>,
     pub(crate) turn: TurnSettings,
     pub(crate) files: FileSettings,
@@ -73,75 +74,6 @@ pub(crate) struct KeySource {
     pub(crate) api: Api,
     pub(crate) key: String,
     pub(crate) text: String,
-}
-
-/// Formats the hook. The output must stay the same across releases, because rollouts detect an
-/// edited hook by a digest of it. A different output would resume a halted rollout.
-impl fmt::Debug for Hook {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            api,
-            key,
-            more_keys,
-            recursive,
-            words,
-            user,
-            environment,
-            timeout,
-            debounce,
-            initial,
-            json,
-            retries,
-            stops,
-            rolls_back,
-            verify,
-            healthy_for,
-            at_once,
-            concurrency,
-            templates,
-            once,
-            wait,
-            warnings,
-            turn,
-            files,
-            source: _,
-            is_detached: _,
-        } = self;
-
-        let mut text = f.debug_struct("Hook");
-        text.field("api", api)
-            .field("key", key)
-            .field("more_keys", more_keys)
-            .field("recursive", recursive)
-            .field("words", words)
-            .field("user", user)
-            .field("environment", environment)
-            .field("timeout", timeout)
-            .field("debounce", debounce)
-            .field("initial", initial)
-            .field("json", json)
-            .field("retries", retries)
-            .field("stops", stops)
-            .field("rolls_back", rolls_back)
-            .field("verify", verify)
-            .field("healthy_for", healthy_for)
-            .field("at_once", at_once)
-            .field("concurrency", concurrency)
-            .field("templates", templates)
-            .field("once", once)
-            .field("wait", wait)
-            .field("warnings", warnings);
-
-        // These settings were added after 0.3.0. Omit them when unused, so that existing hooks keep
-        // their digest.
-        if *turn != TurnSettings::default() {
-            text.field("turn", turn);
-        }
-        if *files != FileSettings::default() {
-            text.field("files", files);
-        }
-        text.finish()
-    }
 }
 
 impl Hook {

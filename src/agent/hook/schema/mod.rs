@@ -3,6 +3,7 @@
 pub(super) mod directory;
 pub(super) mod field;
 pub(super) mod file;
+mod identity;
 mod inputs;
 pub(super) mod key_hook;
 pub(super) mod keys;

@@ -1,7 +1,6 @@
 //! The schema of `templates` in a hook's file. Each template renders one file. This module does no I/O.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::path::{Component, Path, PathBuf};
 
 use super::field::{self, Expected, Reader, as_str, expected, require};
@@ -18,7 +17,7 @@ const SOURCE_KEY: &str = "source-key";
 const KEYS: &str = "a template with `dest`, one of `source`, `inline` and `source-key`, and perhaps `syntax`, `mode`, `owner`, `check`, `check-dir` and `create-dirs`";
 
 /// One item of a hook's `templates` setting: a template, and the file to render it to.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Template {
     pub(crate) text: TemplateText,
     /// The absolute path of the rendered file.
@@ -33,40 +32,6 @@ pub(crate) struct Template {
     /// Whether to create missing directories: the parent of `dest`, and `check_dir`.
     pub(crate) creates_dirs: bool,
     pub(crate) syntax: Syntax,
-}
-
-/// Formats the template. The output must stay the same across releases, because the hook's digest
-/// is computed from it.
-impl fmt::Debug for Template {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            text,
-            dest,
-            mode,
-            owner,
-            check,
-            check_dir,
-            creates_dirs,
-            syntax,
-        } = self;
-
-        let mut fields = f.debug_struct("Template");
-        fields
-            .field("text", text)
-            .field("dest", dest)
-            .field("mode", mode)
-            .field("owner", owner)
-            .field("check", check)
-            .field("check_dir", check_dir)
-            .field("creates_dirs", creates_dirs);
-
-        // Omit the default `syntax`, so that the hook's digest stays the same as in release 0.3.0,
-        // which had no such field.
-        if *syntax != Syntax::default() {
-            fields.field("syntax", syntax);
-        }
-        fields.finish()
-    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -249,10 +249,8 @@ fn the_text_of_a_digest_is_that_of_0_3_0_unless_a_later_key_is_used() {
         timeout: None, debounce: 0ns, initial: false, json: false, retries: 0, stops: false, rolls_back: false, verify: None, \
         healthy_for: None, at_once: None, concurrency: 1, templates: [], once: true, wait: Wait { min: 1s, max: 10s }, warnings: [] }";
     let describe = |line: &str| {
-        format!(
-            "{:?}",
-            parse(&format!("{STATE_HOOK}{line}")).expect("a hook")
-        )
+        let hook = parse(&format!("{STATE_HOOK}{line}")).expect("a hook");
+        hook.to_identity()
     };
 
     assert_eq!(describe(""), released);
@@ -311,7 +309,7 @@ const TEMPLATE_HOOK: &str = "key: [/a, /b]\ntemplates: [{dest: /f, inline: x}]\n
 
 #[test]
 fn the_digest_text_of_a_template_is_that_of_0_3_0_unless_a_later_key_is_used() {
-    let describe = |text: &str| format!("{:?}", parse(text).expect("a hook"));
+    let describe = |text: &str| parse(text).expect("a hook").to_identity();
     let released = "templates: [Template { text: Inline(\"x\"), dest: \"/f\", mode: None, owner: None, check: None, \
         check_dir: None, creates_dirs: false }], once: false, wait: Wait { min: 1s, max: 10s }, warnings: [] }";
 

@@ -89,7 +89,7 @@ impl SourceCheck {
         }
 
         let templates = Templates::from_plan(plan);
-        let mut texts = vec![format!("{:?}", plan.hook)];
+        let mut texts = vec![plan.hook.to_identity()];
         texts.extend(
             templates
                 .read_each(None)

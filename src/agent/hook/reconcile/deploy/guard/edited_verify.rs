@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use super::Guard;
 use crate::agent::hook::command::Outcome;
 use crate::agent::hook::reconcile::deploy::process::TurnProcess;
-use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::rendering::prepare::Prepared;
-use crate::agent::hook::reconcile::storage::record::{NO_VERIFY, RenderRecord};
+use crate::agent::hook::reconcile::storage::record::RenderRecord;
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::status;
 use crate::util::backoff::Backoff;
@@ -39,7 +38,7 @@ impl EditedVerify {
 
         // Releases older than 0.4.0 did not record a digest of the `verify` command. Without a
         // digest, assume that the command is unchanged, so that an upgrade alone does not run it.
-        let present = digest_verify(plan);
+        let present = plan.digest_verify();
         let is_edited = record
             .verified
             .as_ref()
@@ -116,7 +115,7 @@ impl Guard {
     /// `verify` was not edited.
     pub(super) async fn accept_verify(&mut self) {
         if self.edited_verify.take().is_some() {
-            self.attempt.record.verified = Some(digest_verify(&self.attempt.plan));
+            self.attempt.record.verified = Some(self.attempt.plan.digest_verify());
             // Ignore a failed save, because the only consequence is that `verify` runs again at the
             // next start.
             let _ = self.attempt.save().await;
@@ -172,17 +171,4 @@ impl Guard {
         let present = self.turn.deferred.as_ref().or(self.prepared.as_ref());
         self.targets.borrow().as_ref().map(to_digest) != present.map(to_digest)
     }
-}
-
-/// Returns a digest that covers the `verify` command, its environment and its user.
-fn digest_verify(plan: &StatePlan) -> String {
-    let Some(words) = &plan.hook.verify else {
-        return NO_VERIFY.to_owned();
-    };
-
-    let variables = plan.hook.environment.iter();
-    let mut parts = words.clone();
-    parts.extend(variables.map(|(name, value)| format!("{name}={value}")));
-    parts.extend(plan.spec.user.iter().map(|user| user.name.clone()));
-    digest(parts.iter().map(String::as_bytes))
 }

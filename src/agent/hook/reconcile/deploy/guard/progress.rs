@@ -2,7 +2,6 @@
 //! change's outcome from these reports.
 
 use super::Guard;
-use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::rollout::{Outcome, Status};
 use crate::fleet::rollout::progress::{HookFailure, HookProgress};
 
@@ -23,7 +22,7 @@ impl Guard {
         let has_untried_commands = record
             .commands
             .as_ref()
-            .is_some_and(|passed| *passed != self.digest_commands());
+            .is_some_and(|passed| *passed != self.attempt.plan.digest_commands());
 
         // Report a local fault, such as a full disk, as `inability` instead of `failure`, so that
         // the key change is not blamed.
@@ -80,7 +79,7 @@ impl Guard {
 
         if has_passed && self.attempt.record.sources.as_ref() != Some(present) {
             self.attempt.record.sources = Some(present.clone());
-            let commands = self.digest_commands();
+            let commands = self.attempt.plan.digest_commands();
             self.attempt.record.commands.get_or_insert(commands);
 
             // Ignore an error, because the digests stay in memory and are written with the next
@@ -92,7 +91,7 @@ impl Guard {
     /// Records a digest of the hook's command, checks, environment and user, so that a later edit
     /// of any of them can be detected. Called after the command and checks have succeeded.
     pub(super) async fn note_passed_commands(&mut self) {
-        let present = self.digest_commands();
+        let present = self.attempt.plan.digest_commands();
         let before = self.attempt.record.commands.replace(present.clone());
 
         if before.is_some_and(|before| before != present) {
@@ -100,26 +99,6 @@ impl Guard {
             // written with the next save.
             let _ = self.attempt.save().await;
         }
-    }
-
-    /// Returns a digest of the hook's command, checks, environment and user. It is used to detect
-    /// that they were edited since they last succeeded.
-    fn digest_commands(&self) -> String {
-        let plan = &self.attempt.plan;
-        let file_checks = plan.files.iter().filter_map(|file| file.check.as_ref());
-        let variables = plan.hook.environment.iter();
-
-        let mut parts = Vec::from_iter(
-            plan.spec
-                .words
-                .iter()
-                .map(|word| word.to_string_lossy().into_owned()),
-        );
-        parts.extend(file_checks.flat_map(|check| check.command("path")));
-        parts.extend(plan.hook.files.check.iter().flatten().cloned());
-        parts.extend(variables.map(|(name, value)| format!("{name}={value}")));
-        parts.extend(plan.spec.user.iter().map(|user| user.name.clone()));
-        digest(parts.iter().map(String::as_bytes))
     }
 
     pub(super) fn update_progress(&self, change: impl FnOnce(&mut HookProgress)) {

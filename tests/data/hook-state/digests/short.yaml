@@ -1,0 +1,4 @@
+key: /config/app
+once: true
+command: ["true"]
+rollout: {at-once: 1}

@@ -79,6 +79,11 @@ start_jobs_before() {
     await_release
     start_job simulation env OXETCD_SEEDS="${CI_SEEDS:-1000}" "$programs/examples/seeds"
   fi
+  # The soak mostly waits too. It has a high priority, because a starved host would fail a good change.
+  if [ "$1" = faults ] && is_selected soak; then
+    await_release
+    niceness=-5 start_job soak tests/soak/run --programs "$programs" --seed "${CI_SOAK_SEED:-0}" --fleets 6 --seconds 150
+  fi
   if [ "$1" = instructions ] && is_selected format; then
     cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
     niceness=0 start_job clippy cargo clippy --quiet --all-targets -- -D warnings
@@ -234,6 +239,12 @@ step_packages() {
   counted rpm -K --nosignature target/package/oxetcd-*.rpm
   count_job system
   count_job lintian
+}
+
+define soak root python3 'random changes on fleets of the real programs, from the seed CI_SOAK_SEED'
+step_soak() {
+  await_release
+  count_job soak
 }
 
 define simulation any '' 'the simulated cluster, with CI_SEEDS seeds'

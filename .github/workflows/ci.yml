@@ -76,7 +76,7 @@ jobs:
         steps:
           - test-all
           - instructions faults v3
-          - discovery clients console docs hooks alerts dependencies
+          - discovery clients console docs hooks alerts dependencies soak
     steps:
       - uses: actions/checkout@v4
         with:

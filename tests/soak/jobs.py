@@ -1,0 +1,56 @@
+"""A job of a deployment pipeline: one `etcdctl apply --wait --undo-on-failure`."""
+
+import time
+
+from .journal import start_thread
+
+
+class Job:
+    """A running or finished job. Its output goes to the timeline, but the oracle never reads it."""
+
+    def __init__(self, site, commit):
+        self.site = site
+        self.commit = commit
+        self.name = f"job{next(site.numbers)}"
+        self.is_cancelled = False
+        self.began = time.monotonic()
+        self.ended = None
+        self.status = None
+        self.states_at_exit = None
+
+        path = site.write_keys_file(commit, self.name)
+        site.journal.note(self.name, f"applies {path.name}")
+        command = [site.etcdctl, *site.client_options, "apply", path.name, "--wait", "--undo-on-failure"]
+        command += ["--timeout", str(site.timers.patience)]
+        self.process = site.journal.start(self.name, *command, cwd=path.parent, is_in_timeline=True)
+        self.thread = start_thread(self.record_exit)
+
+    def record_exit(self):
+        status = self.process.wait()
+        witness = self.site.witness
+        with witness.changed:
+            self.states_at_exit = witness.read_states()
+            self.ended = time.monotonic()
+            self.status = status
+            self.site.journal.note(self.name, f"exits with {status}")
+            witness.changed.notify_all()
+
+    def wait(self):
+        # The queue, the change and its undo may each take the whole timeout.
+        self.thread.join(4 * self.site.timers.patience)
+        assert self.status is not None, f"{self.name} ignores its --timeout"
+        return self
+
+    def cancel(self, signal):
+        if self.status is None:
+            self.site.journal.note(self.name, f"is cancelled with {signal.name}")
+            self.is_cancelled = True
+            self.process.send_signal(signal)
+        self.wait()
+
+    def is_bad(self):
+        defects = [revision.defect for revision in self.commit.values() if revision.defect]
+        return any(defect.is_certain or self.status != 0 for defect in defects)
+
+    def overlaps(self, other):
+        return other is not self and other.began < self.ended and self.began < other.ended

@@ -1,0 +1,106 @@
+"""The client of the services, and the record of what it has seen."""
+
+import threading
+import time
+from collections import Counter
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from .services import Response, send_request
+
+
+class State(NamedTuple):
+    """The first line of an instance's file, and its response if it runs."""
+
+    file: str
+    response: Response | None
+
+
+class FailedRequest(NamedTuple):
+    target: str
+    # Whether a death of a backend explains it.
+    follows_death: bool
+
+
+@dataclass
+class Record:
+    """The observations between two verdicts."""
+
+    events: int = 0
+    requests: int = 0
+    failed_requests: list = field(default_factory=list)
+    restarts: Counter = field(default_factory=Counter)
+    # The time of each first response, by instance and response.
+    first_responses: dict = field(default_factory=dict)
+    # The names of the services of which an instance has died.
+    deaths: set = field(default_factory=set)
+
+
+class Witness:
+    """Sends a request to each routed backend whenever a service stops or starts, or the balancer reloads.
+
+    Nothing else alters a response, so this misses no outage, however short. Services change only under the lock
+    `changed`, so no request is in flight meanwhile, and a slow machine cannot fail one.
+    """
+
+    def __init__(self, journal):
+        self.journal = journal
+        self.changed = threading.Condition()
+        self.instances = []
+        self.balancer = None
+        self.record = Record()
+
+    def observe(self, instance, event):
+        """Record an event of an instance. The caller holds `changed`."""
+        self.journal.note(instance, event)
+        self.record.events += 1
+        if instance.has_died:
+            self.record.deaths.add(instance.name)
+        self.record.first_responses.setdefault((instance, send_request(instance.port)), time.monotonic())
+
+        for name, ports in self.balancer.routes.items():
+            if instance is self.balancer or instance.name == name:
+                self.send_requests(name, ports)
+        self.changed.notify_all()
+
+    def send_requests(self, name, ports):
+        self.record.requests += len(ports) or 1
+        if not ports:
+            self.note_failure(FailedRequest(f"{name}, which has no backend", name in self.record.deaths))
+
+        for port in ports:
+            if not send_request(port):
+                backend = next(instance for instance in self.instances if instance.port == port)
+                self.note_failure(FailedRequest(str(backend), backend.has_died))
+
+    def note_failure(self, request):
+        self.journal.note("client", f"failed request to {request.target}")
+        self.record.failed_requests.append(request)
+
+    def count_restart(self, instance):
+        with self.changed:
+            self.record.restarts[instance] += 1
+
+    def read_states(self):
+        with self.changed:
+            return {instance: State(instance.read_text(), send_request(instance.port)) for instance in self.instances}
+
+    def list_unrouted(self):
+        backends = [instance for instance in self.instances if instance is not self.balancer]
+        return [backend for backend in backends if not self.balancer.has_route(backend)]
+
+    def take_record(self):
+        with self.changed:
+            record, self.record = self.record, Record()
+        return record
+
+    def wait_until(self, condition, seconds):
+        """Return whether a condition has become true in time."""
+        end = time.monotonic() + seconds
+        with self.changed:
+            while not condition():
+                if time.monotonic() > end:
+                    return False
+                # A file can change without an event.
+                self.changed.wait(1)
+        return True

@@ -11,6 +11,7 @@ use crate::fleet::history::{
     AppliedChange, ApplyRequest, ChangeRefusal, HISTORY_PATH, HistoryEntry, HistoryPage,
     HistoryQuery, PlannedChange, RefusedChange, TrackedPrefix, UndoRequest, WantedKeys,
 };
+use crate::fleet::rollout::{ChangeQueue, ChangeQueueQuery};
 
 /// The time for which a request is repeated while the cluster is unavailable, and the delay between two attempts.
 const RETRY_FOR: Duration = Duration::from_secs(20);
@@ -23,6 +24,15 @@ pub(crate) enum HistoryError {
     Refused(#[from] ChangeRefusal),
     #[error(transparent)]
     Request(#[from] RecordError),
+}
+
+impl From<HistoryError> for RecordError {
+    fn from(error: HistoryError) -> Self {
+        match error {
+            HistoryError::Refused(refusal) => Self::Refused(refusal.to_string()),
+            HistoryError::Request(error) => error,
+        }
+    }
 }
 
 impl Client {
@@ -39,7 +49,19 @@ impl Client {
         &self,
         request: &ApplyRequest,
     ) -> Result<AppliedChange, HistoryError> {
-        self.send_change(post("apply", request)).await
+        let target = match request.after {
+            Some(id) => format!("apply?after={id}"),
+            None => "apply".to_owned(),
+        };
+        self.send_change(post(&target, request)).await
+    }
+
+    /// Fetches the open changes of some hooks. Linearizable. Members before 0.5.0 refuse this.
+    pub(crate) async fn fetch_change_queue(
+        &self,
+        query: &ChangeQueueQuery,
+    ) -> Result<ChangeQueue, RecordError> {
+        records::parse(&self.send(&post("queue", query)).await?)
     }
 
     /// Restores the values from before a change.

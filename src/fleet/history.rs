@@ -118,6 +118,12 @@ pub(crate) struct ApplyRequest {
     /// values from now on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) secret: bool,
+    /// The ID of the last change that the job has seen. If it is set, and the keyspace has a later
+    /// apply or undo, the request is refused.
+    ///
+    /// It is sent in the URL, because members of release 0.4.0 refuse unknown fields in the body.
+    #[serde(skip)]
+    pub(crate) after: Option<u64>,
 }
 
 impl KeyDiff {

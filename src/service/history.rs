@@ -2,18 +2,25 @@
 //! `Service::barrier`, so that this member's store is up to date.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use ring::rand::{SecureRandom, SystemRandom};
 use tokio::sync::Semaphore;
 
+use super::observations::observe_hooks;
+use super::rollout_rights::{may_follow, may_use_key};
 use super::{Refused, Service};
 use crate::access::Principal;
+use crate::access::ranges::Permission;
 use crate::api::Api;
 use crate::cluster::Address;
 use crate::fleet::history::{
     AppliedChange, ChangeRefusal, HistoryPage, HistoryQuery, PlannedChange, WantedKeys,
 };
 use crate::fleet::hook_keys::{HookKeys, HookPrefixes};
+use crate::fleet::rollout::coordinator::{FleetHooks, Queue};
+use crate::fleet::rollout::{ChangeQueue, ChangeQueueQuery};
+use crate::membership::reports::Reports;
 use crate::net::tls::Connector;
 use crate::store::codec::encode_history_command;
 use crate::store::encoding::hash;
@@ -26,6 +33,9 @@ const ATTEMPTS_MAX: usize = 3;
 /// The limit on concurrent expensive reads, such as searches of the change history and diffs for
 /// `etcdctl apply`.
 static SEARCHES: Semaphore = Semaphore::const_new(2);
+
+/// The permit for an apply whose `after` only this member checks, below cluster version 7.
+static CONDITIONAL_APPLY: Semaphore = Semaphore::const_new(1);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum HistoryFailure {
@@ -63,6 +73,58 @@ impl Service {
     ) -> Result<PlannedChange, HistoryFailure> {
         self.search(move |store| store.preview_change(&caller, &wanted))
             .await
+    }
+
+    /// Returns the open changes of the hooks that watch the keys in `query`. Ignores the keys that
+    /// the caller may not read, and fails if no key remains.
+    pub(crate) async fn read_change_queue(
+        &self,
+        caller: Principal,
+        reports: Arc<Reports>,
+        mut query: ChangeQueueQuery,
+    ) -> Result<ChangeQueue, HistoryFailure> {
+        let mut earlier_jobs = 0;
+        if let Some(mut job) = query.job.take() {
+            // Only a writer of a prefix may delay the other jobs of that prefix.
+            let store = self.applied().store.clone();
+            job.prefixes.retain(|prefix| {
+                may_use_key(
+                    &store,
+                    &caller,
+                    Permission::Write,
+                    query.api,
+                    &format!("{prefix}/*"),
+                )
+            });
+            earlier_jobs = self.waiting_jobs.renew(query.api, job, Instant::now());
+        }
+
+        self.search(move |store| {
+            let invalid = |reason: &str| ChangeRefusal::Invalid(reason.to_owned());
+            let table = store.records().table();
+            let table = table.ok_or_else(|| invalid("the queue needs cluster version 6"))?;
+            let first = query.keys.first().cloned();
+            let first = first.ok_or_else(|| invalid("the query needs at least one key"))?;
+
+            query
+                .keys
+                .retain(|key| may_follow(store, &caller, query.api, key));
+            if query.keys.is_empty() {
+                return Err(ChangeRefusal::Denied(first));
+            }
+
+            let hook_reports = observe_hooks(store, &reports);
+            let fleet = FleetHooks::new(table.state(), &hook_reports);
+            let list_announced = |directory: &str| store.list_announced(directory);
+            let turns = Queue::new(table.state(), &list_announced);
+            Ok(ChangeQueue {
+                ahead: fleet.list_open_changes(store, &turns, &query),
+                earlier_jobs,
+                last_change: Some(store.last_key_change_id()),
+                is_exclusive: store.has_exclusive_applies(),
+            })
+        })
+        .await
     }
 
     /// Returns the keys below the prefixes in `query`. A host loads its hook definitions from these
@@ -123,7 +185,20 @@ impl Service {
         // Hash the whole command into the deduplication token. A request then counts as a retry
         // only if its idempotency key, caller and operation all match.
         command.token = hash::wide(&encode_history_command(&command));
-        let encoded = encode_history_command(&command);
+
+        // Older members cannot decode `after`. Leave it out of the entry, and rely on the check
+        // before the proposal. The permit keeps two jobs at this member from both passing that check.
+        let mut proposed = command.clone();
+        let is_exclusive = self.applied().store.has_exclusive_applies();
+        let _permit = if !is_exclusive
+            && let HistoryOperation::Apply(request) = &mut proposed.order
+            && request.after.take().is_some()
+        {
+            Some(CONDITIONAL_APPLY.acquire().await)
+        } else {
+            None
+        };
+        let encoded = encode_history_command(&proposed);
         let command = Arc::new(command);
 
         for attempt in 0..=ATTEMPTS_MAX {

@@ -6,6 +6,7 @@
 //! - `watch`: authorized, resumable watches.
 //! - `admin`: users, roles, alarms and backups.
 //! - `history`: the change history, and atomic updates of all keys below a prefix.
+//! - `waiting_jobs`: the order of the jobs that wait to apply the same prefixes.
 //! - `outcomes`: the rollout progress and outcome of key changes.
 //! - `hook_groups`: the key prefixes from which hosts load hook definitions.
 //! - `templates`: the keys that hold templates, so that `etcdctl apply` can check changes to them.
@@ -57,6 +58,7 @@ mod rollout_rights;
 mod templates;
 mod turn_watch;
 pub(crate) mod v3;
+mod waiting_jobs;
 mod watch;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -89,6 +91,7 @@ pub(crate) struct Service {
     /// A lock that lets only one waiting request at a time poll for drain changes.
     drain_poller: tokio::sync::Mutex<()>,
     bystanders: bystanders::Bystanders,
+    waiting_jobs: waiting_jobs::WaitingJobs,
     coordination: OnceLock<coordination::Coordination>,
     turn_watchers: turn_watch::TurnWatchers,
     /// The state for enrolling hosts, or `None` without `-tls managed`.
@@ -164,6 +167,7 @@ impl Service {
             watches: AtomicU64::new(0),
             drain_poller: tokio::sync::Mutex::default(),
             bystanders: bystanders::Bystanders::default(),
+            waiting_jobs: waiting_jobs::WaitingJobs::default(),
             coordination: OnceLock::new(),
             started: Instant::now(),
             turn_watchers: turn_watch::TurnWatchers::default(),

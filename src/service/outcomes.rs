@@ -70,11 +70,13 @@ impl Service {
             None => survey.follow_prefixes(),
         };
         progress.lacks_reports = hook_reports.is_incomplete;
+        progress.last_change = store.last_key_change_id();
 
         if !may_read_drains(&store, caller) {
             let reasons = progress
                 .hooks
                 .iter_mut()
+                .chain(progress.lagging.iter_mut().flatten())
                 .filter_map(|hook| hook.reason.as_mut());
             mask_instances(&store, caller, reasons.collect());
         }
@@ -191,6 +193,7 @@ impl Survey<'_> {
             .iter()
             .any(|hook| hook.stage == HookStage::RollingBack);
         progress.hooks.extend(self.list_unchecked(is_selected));
+        progress.lagging = Some(self.list_lagging(&progress.hooks));
 
         let is_unwatched =
             |prefix: &&String| !scopes.iter().any(|scope| scope.overlaps(*api, prefix));
@@ -215,6 +218,35 @@ impl Survey<'_> {
             .collect();
         progress.in_progress.sort_unstable();
         progress
+    }
+
+    /// Lists the unfinished hooks that may lack values below the queried prefixes. A hook that has
+    /// applied those values can be unfinished because of other keys, or because it has stopped since.
+    fn list_lagging(&self, hooks: &[HookResult]) -> Vec<HookResult> {
+        let queried = KeyScope {
+            api: self.query.api,
+            keys: self.query.prefixes.clone(),
+            recursive: true,
+        };
+        let find_since = |scope: &KeyScope| {
+            let last = self.store.list_changes(0).find(|change| {
+                let mut keys = change.keys.keys();
+                keys.any(|key| scope.watches(change.api, key) && queried.watches(change.api, key))
+            });
+            last.map(|change| change.since)
+        };
+
+        let mut last_changes = BTreeMap::new();
+        let mut lagging = hooks.to_vec();
+        lagging.retain(|result| result.stage.is_pending() || result.stage.is_failure());
+        lagging.retain(|result| {
+            let hook = self.fleet.find(&result.group, &result.host);
+            let since = *last_changes
+                .entry(hook.scope())
+                .or_insert_with_key(find_since);
+            since.is_none_or(|since| hook.rate(since).stage != HookStage::Applied)
+        });
+        lagging
     }
 
     /// Returns whether the leader has yet to create the record that tracks the rollout outcome of `change`.

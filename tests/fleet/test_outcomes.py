@@ -26,7 +26,7 @@ def test_a_good_change_is_not_undone_for_a_bad_one_that_overlaps_it(ci, writer):
     canary.wait_until_settled("good")
 
     if writer == "job":
-        jobs.append(ci.start_job(value="good", mode="bad"))
+        jobs.append(ci.start_job("--now", value="good", mode="bad"))
     else:
         ci.put(f"{PREFIX}/mode", "bad")
     bad = ci.list_changes()[0]["id"]
@@ -72,7 +72,7 @@ def test_a_value_that_was_corrected_before_it_passed_fails_its_job(ci):
     crashing = ci.start_job(value="crash")
     wait_for((host.folder / "crash").exists, "the host tries the value")
 
-    correction = ci.start_job(value="good")
+    correction = ci.start_job("--now", value="good")
     correction.finish(0)
     crashing.finish(5)
     assert ci.read_outcome(crashing.change) == {"kind": "superseded", "by": correction.change, "result": "never-passed"}

@@ -6,14 +6,18 @@ use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 use tokio::time::timeout;
 
 use super::file::{KeysFileFlags, LoadedKeys, list_new_values};
+use super::queue::QueueWait;
 use super::report::ChangeReport;
 use super::wait::{Awaited, ChangeWait, Verb};
+use super::whole_file::AppliedFile;
 use super::{ChangeFlags, legacy_wait};
-use crate::ctl::hook::check_template_keys;
+use crate::client::HistoryError;
+use crate::ctl::hook::{ShownWarnings, check_template_keys};
 use crate::ctl::rollout::explain::RESPONSE_TIMEOUT;
+use crate::ctl::rollout::print_progress;
 use crate::ctl::session::{self, Session};
 use crate::ctl::{Exit, GlobalOptions};
-use crate::fleet::history::ApplyRequest;
+use crate::fleet::history::{AppliedChange, ApplyRequest, ChangeRefusal, PlannedChange};
 
 const FILE_HELP: &str = "\
 Example: etcdctl apply site.yaml -m 'Move to 8081' --wait --undo-on-failure
@@ -25,11 +29,14 @@ Example: etcdctl apply site.yaml -m 'Move to 8081' --wait --undo-on-failure
       app.conf: !file app.conf.j2  # relative to this file
 
 Other keys below a prefix are removed, unless they are hidden or have a TTL or a lease. A scalar is stored as it is typed, \
-and a list as JSON. With --wait, it exits with 5 if a hook fails, the change is reverted or the time is over, also after an undo. \
+and a list as JSON. With --wait, it exits with 5 if a hook fails, a value of the file is reverted or the time is over, also after an undo. \
 A top-level `secret: true` acts as --no-values, and hides the values in the history too.";
 
 const SECRET_UNSUPPORTED: &str = "`secret: true` needs cluster version 6, so nothing was changed: upgrade all members and run \
      etcdctl cluster-version raise, or use --no-values, with which the history still shows the values";
+
+/// The maximum number of times that a guarded job tries again because another write came first.
+const CONFLICTS_MAX: usize = 100;
 
 #[derive(Parser)]
 #[command(name = "apply", about = "Make prefixes equal to a keys file, in one change.", after_help = FILE_HELP)]
@@ -40,9 +47,22 @@ struct ApplyFlags {
     change: ChangeFlags,
     #[arg(
         long,
-        help = "Have the change undone if it is the only suspect of a failure. Implies --wait."
+        help = "Have the change undone if it is the only suspect of a failure. Waits first for open changes of the same hooks. Implies --wait."
     )]
     undo_on_failure: bool,
+    #[arg(
+        long,
+        help = "Do not wait for open changes, as for a repair. An automatic undo may then be impossible."
+    )]
+    now: bool,
+}
+
+/// A change that was written, with what the job had found out before the write.
+struct WrittenChange {
+    change: AppliedChange,
+    plan: PlannedChange,
+    awaited: Option<Awaited>,
+    warnings: ShownWarnings,
 }
 
 pub(crate) fn command() -> Command {
@@ -77,38 +97,46 @@ async fn apply(
         return Err(Exit::refused(SECRET_UNSUPPORTED));
     }
 
-    let (plan, hooks) = keys.plan(session, report).await?;
-    let wanted = &keys.wanted;
-    let session = &session.with_secrecy(plan.is_secret);
-    let warnings = check_template_keys(session, wanted, &list_new_values(&plan), &hooks).await?;
-
-    let mut awaited = None;
-    if flags.change.wait {
-        awaited = Some(Awaited::find(session, wanted.api, &wanted.prefixes).await?);
-    }
-
-    let request = ApplyRequest {
-        wanted: wanted.clone(),
-        expect: Some(plan.state.clone()),
-        message: flags.change.message.clone().unwrap_or_default(),
-        undo_on_failure: flags.undo_on_failure && matches!(awaited, Some(Awaited::Hooks(_))),
-        secret: keys.is_secret(),
+    let mut queue = QueueWait::new(flags.now, limit);
+    let mut conflicts = 0;
+    let written = loop {
+        let attempt = try_write(session, flags, keys, &mut queue, &mut conflicts, report);
+        if let Some(written) = Box::pin(attempt).await.transpose() {
+            break written;
+        }
+        print_progress(session, "comparing the file again");
+        report.clear();
     };
-    let change = session.client.apply_keys(&request).await;
-    let change = change.map_err(|error| keys.explain(error))?;
+    queue.leave(session, &keys.wanted).await;
+
+    let WrittenChange {
+        change,
+        plan,
+        awaited,
+        warnings,
+    } = written?;
     report.add_change("change", &change, None)?;
 
+    let wanted = &keys.wanted;
+    let session = &session.with_secrecy(plan.is_secret);
+    let file = AppliedFile {
+        session,
+        wanted,
+        plan: &plan,
+        index: change.index,
+    };
     let mut wait = ChangeWait {
         session,
         verb: Verb::Apply {
             undo_on_failure: flags.undo_on_failure,
         },
         change: &change,
+        file: Some(&file),
         limit,
         report,
     };
     let result = match awaited {
-        Some(Awaited::Hooks(hooks)) => Box::pin(wait.follow(&hooks)).await,
+        Some(Awaited::Hooks(hooks)) => Box::pin(wait.follow(&hooks, queue.deadline())).await,
         Some(Awaited::Rollouts(rollouts)) => {
             Box::pin(legacy_wait::run(&mut wait, &rollouts, &plan)).await
         }
@@ -119,4 +147,67 @@ async fn apply(
     // because the cluster may have stopped responding while this command waited for the hosts.
     let _ = timeout(RESPONSE_TIMEOUT, warnings.print_new(session, wanted)).await;
     result
+}
+
+/// Compares the file with the keys, checks the difference, and writes it. Returns `None` if the
+/// comparison must be repeated, because the job has waited in the queue or another job went first.
+async fn try_write(
+    session: &Session,
+    flags: &ApplyFlags,
+    keys: &mut LoadedKeys<'_>,
+    queue: &mut QueueWait,
+    conflicts: &mut usize,
+    report: &mut ChangeReport,
+) -> Result<Option<WrittenChange>, Exit> {
+    let (plan, hooks) = keys.plan(session, report).await?;
+    let wanted = &keys.wanted;
+    let session = &session.with_secrecy(plan.is_secret);
+    let warnings = check_template_keys(session, wanted, &list_new_values(&plan), &hooks).await?;
+
+    let mut awaited = None;
+    if flags.change.wait {
+        awaited = Some(Awaited::find(session, wanted.api, &wanted.prefixes).await?);
+    }
+
+    let is_guarded = flags.undo_on_failure && matches!(awaited, Some(Awaited::Hooks(_)));
+    let mut request = ApplyRequest {
+        wanted: wanted.clone(),
+        expect: Some(plan.state.clone()),
+        message: flags.change.message.clone().unwrap_or_default(),
+        undo_on_failure: is_guarded,
+        secret: keys.is_secret(),
+        after: None,
+    };
+
+    loop {
+        let mut passed = None;
+        if is_guarded {
+            let Some(open) = queue.wait(session, wanted, &plan, &hooks).await? else {
+                return Ok(None);
+            };
+            request.after = if flags.now { None } else { open.last_change };
+            passed = Some(open);
+        }
+
+        let may_retry = is_guarded && *conflicts < CONFLICTS_MAX;
+        match session.client.apply_keys(&request).await {
+            Ok(change) => {
+                if let Some(passed) = &passed {
+                    queue.report(session, passed, report)?;
+                }
+                return Ok(Some(WrittenChange {
+                    change,
+                    plan,
+                    awaited,
+                    warnings,
+                }));
+            }
+            Err(HistoryError::Refused(ChangeRefusal::Contended)) if may_retry => *conflicts += 1,
+            Err(HistoryError::Refused(ChangeRefusal::Outdated)) if may_retry => {
+                *conflicts += 1;
+                return Ok(None);
+            }
+            Err(error) => return Err(keys.explain(error)),
+        }
+    }
 }

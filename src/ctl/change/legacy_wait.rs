@@ -17,7 +17,7 @@ pub(super) async fn run(
         .wait_for_keys(rollouts, WaitDeadline::new(wait.limit))
         .await?;
     let Err(exit) = waited.to_result() else {
-        return Ok(());
+        return wait.confirm_values().await;
     };
     let Some(id) = wait.change.id else {
         return Err(add_note(exit, NO_CHANGE));

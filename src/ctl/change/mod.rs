@@ -4,10 +4,13 @@ pub(super) mod apply;
 pub(super) mod diff;
 mod file;
 mod hook_keys;
+mod legacy_queue;
 mod legacy_wait;
+mod queue;
 mod report;
 pub(super) mod undo;
 mod wait;
+mod whole_file;
 
 use std::time::Duration;
 

@@ -59,6 +59,18 @@ impl ChangeReport {
         self.add(field, &text, json!(change))
     }
 
+    /// Drops the collected JSON fields, because the command begins again.
+    pub(super) fn clear(&mut self) {
+        self.fields.clear();
+    }
+
+    /// Corrects `wait.complete`, if the command fails although its own change has succeeded.
+    pub(super) fn mark_incomplete(&mut self) {
+        if let Some(wait) = self.fields.get_mut("wait") {
+            wait["complete"] = json!(false);
+        }
+    }
+
     /// Prints the collected JSON, and returns `outcome`. The JSON is printed even on failure, as scripts need the
     /// change's ID.
     pub(super) fn finish(self, outcome: Result<(), Exit>) -> Result<(), Exit> {

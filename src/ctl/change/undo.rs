@@ -79,13 +79,14 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             session: &session.with_secrecy(is_secret),
             verb: Verb::Undo,
             change: &undone,
+            file: None,
             limit,
             report: &mut report,
         };
+        let deadline = WaitDeadline::new(limit);
         match awaited {
-            Some(Awaited::Hooks(hooks)) => Box::pin(wait.follow(&hooks)).await,
+            Some(Awaited::Hooks(hooks)) => Box::pin(wait.follow(&hooks, deadline)).await,
             Some(Awaited::Rollouts(rollouts)) => {
-                let deadline = WaitDeadline::new(limit);
                 wait.wait_for_keys(&rollouts, deadline).await?.to_result()
             }
             None => Ok(()),

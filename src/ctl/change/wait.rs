@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::report::ChangeReport;
+use super::whole_file::AppliedFile;
 use crate::api::Api;
 use crate::ctl::rollout::explain::{describe, to_line};
 use crate::ctl::rollout::{
@@ -43,6 +44,8 @@ pub(super) struct ChangeWait<'a> {
     pub(super) session: &'a Session,
     pub(super) verb: Verb,
     pub(super) change: &'a AppliedChange,
+    /// The file of an apply. An undo has no values besides those of its change.
+    pub(super) file: Option<&'a AppliedFile<'a>>,
     pub(super) limit: Option<Duration>,
     pub(super) report: &'a mut ChangeReport,
 }
@@ -79,8 +82,11 @@ impl ChangeWait<'_> {
     /// The cluster has no outcome to report if, for example, nothing changed or no hook watches the
     /// changed keys. In that case, waits until `hooks` have applied the latest values of their
     /// keys.
-    pub(super) async fn follow(&mut self, hooks: &AwaitedHooks) -> Result<(), Exit> {
-        let mut deadline = WaitDeadline::new(self.limit);
+    pub(super) async fn follow(
+        &mut self,
+        hooks: &AwaitedHooks,
+        mut deadline: WaitDeadline,
+    ) -> Result<(), Exit> {
         let followed = self.find_decisive_change(hooks, &mut deadline).await;
 
         let Some(followed) = followed.map_err(|exit| self.explain_error(exit))? else {
@@ -98,11 +104,11 @@ impl ChangeWait<'_> {
                     "no host has confirmed the keys: start or resume a host",
                 ));
             }
-            return Ok(());
+            return self.confirm_values().await;
         };
 
         let Err(exit) = self.report_outcome("wait", &followed, &deadline).await else {
-            return Ok(());
+            return Box::pin(self.confirm_success(hooks, &followed, &mut deadline)).await;
         };
 
         let note = if followed.is_undone_by_cluster() {
@@ -113,6 +119,53 @@ impl ChangeWait<'_> {
             return Err(exit);
         };
         Err(add_note(exit, &note))
+    }
+
+    /// Fails unless all of the command's values are in force, given that its change has succeeded.
+    async fn confirm_success(
+        &mut self,
+        hooks: &AwaitedHooks,
+        own: &FollowedChange,
+        deadline: &mut WaitDeadline,
+    ) -> Result<(), Exit> {
+        let Some(file) = self.file else {
+            let Some(undo) = own.progress.undone_by else {
+                return Ok(());
+            };
+            self.report.mark_incomplete();
+            return Err(Exit::incomplete(format!(
+                "change {} was undone by change {undo}",
+                own.id
+            )));
+        };
+
+        let waited = file.wait_for_rest(hooks, own, deadline).await;
+        if let Err(exit) = self.fail_unless_in_force(waited) {
+            let note = format!("change {} has succeeded, and was not undone", own.id);
+            return Err(add_note(exit, &note));
+        }
+        self.confirm_values().await
+    }
+
+    /// Fails if a value of the file was undone during the wait, or was replaced by a failed change.
+    pub(super) async fn confirm_values(&mut self) -> Result<(), Exit> {
+        let Some(file) = self.file else {
+            return Ok(());
+        };
+        let compared = Box::pin(file.find_lost_value()).await;
+        self.fail_unless_in_force(compared)
+    }
+
+    fn fail_unless_in_force(&mut self, checked: Result<Option<String>, Exit>) -> Result<(), Exit> {
+        let exit = match checked {
+            Ok(None) => return Ok(()),
+            Ok(Some(reason)) => Exit::incomplete(format!(
+                "not all of the file is in force\n{reason}\ncorrect the cause, and apply the file again"
+            )),
+            Err(exit) => self.explain_error(exit),
+        };
+        self.report.mark_incomplete();
+        Err(exit)
     }
 
     /// Waits until the hosts have applied the current keys, and adds each host's status to the

@@ -29,7 +29,7 @@ use crate::agent::hook::{
 };
 pub(crate) use hook_changes::render_changes;
 use hook_service::{ConnectRetry, print_line, serve, to_exit};
-pub(crate) use template_findings::{ChangedHooks, check_template_keys};
+pub(crate) use template_findings::{ChangedHooks, ShownWarnings, check_template_keys};
 
 /// The default directory of hook files.
 pub(super) const DIRECTORY: &str = "/etc/etcd/hooks.d";

@@ -37,6 +37,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The deadline for waiting on a rollout. `--timeout` sets a fixed deadline. Without that option,
 /// the deadline is extended whenever hosts make progress.
+#[derive(Clone)]
 pub(crate) struct WaitDeadline {
     timeout: Option<Duration>,
     last_progress: Instant,
@@ -53,11 +54,11 @@ impl WaitDeadline {
         }
     }
 
-    pub(super) fn remaining(&self) -> Duration {
+    pub(crate) fn remaining(&self) -> Duration {
         self.end.saturating_duration_since(Instant::now())
     }
 
-    pub(super) fn note_progress(&mut self) {
+    pub(crate) fn note_progress(&mut self) {
         if self.timeout.is_none() {
             *self = Self::new(None);
         }
@@ -65,7 +66,7 @@ impl WaitDeadline {
 
     /// Retries `request` on the cluster's members until it succeeds or is refused. Gives up at the
     /// deadline.
-    pub(super) async fn retry<T, F>(
+    pub(crate) async fn retry<T, F>(
         &self,
         session: &Session,
         request: impl Fn() -> F,
@@ -115,7 +116,7 @@ impl WaitDeadline {
     }
 
     /// Returns the timeout message, worded to follow "the rollout is".
-    pub(super) fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         match self.timeout {
             Some(timeout) => format!("not complete after {} s", timeout.as_secs_f64()),
             None => format!(

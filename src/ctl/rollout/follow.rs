@@ -8,6 +8,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::deadline::WaitDeadline;
 use super::explain::{RESPONSE_TIMEOUT, describe, to_line};
 use super::followed::FollowedChange;
+use super::lagging::LaggingHooks;
 use super::progress::{WaitProgress, print_progress};
 use super::selection::RolloutSelection;
 use super::wait::{AwaitedRollouts, CONFIRMATION_MIN, POLL_INTERVAL, choose_pause};
@@ -31,12 +32,13 @@ pub(crate) struct AwaitedHooks {
     query: ProgressQuery,
     /// The rollouts that the awaited hooks take part in.
     groups: Vec<Group>,
-    /// The IDs of the changes that were already rolling out when this command started. The command
-    /// waits for them if it has no change of its own to wait for.
+    /// The IDs of the changes that were already rolling out when this command started.
     ///
     /// They are saved at the start, because a change that fails and is undone is no longer listed
     /// as in progress.
-    earlier_changes: Vec<u64>,
+    pub(crate) earlier_changes: Vec<u64>,
+    /// The hooks that had not applied the keys when this command started.
+    pub(crate) lagging: LaggingHooks,
 }
 
 impl AwaitedHooks {
@@ -87,12 +89,25 @@ impl AwaitedHooks {
             .await?;
         let selected = rollouts.selection.filter(overview)?.rollouts;
 
+        let mut lagging = LaggingHooks::default();
+        lagging.add_unfinished(progress.list_lagging());
         Ok(Self {
             rollouts,
             query,
             groups: selected.into_iter().map(|rollout| rollout.group).collect(),
             earlier_changes: progress.in_progress,
+            lagging,
         })
+    }
+
+    /// Fetches the present state of the hooks, and the changes in progress.
+    pub(crate) async fn fetch_present(
+        &self,
+        session: &Session,
+        deadline: &WaitDeadline,
+    ) -> Result<ChangeProgress, RecordError> {
+        let read = || session.client.fetch_progress(&self.query);
+        deadline.retry(session, read).await
     }
 
     /// Waits for the outcome of change `id`. If the hooks apply a later change instead, returns the
@@ -119,9 +134,10 @@ impl AwaitedHooks {
             );
             print_progress(session, &line);
 
-            let unwatched = followed.progress.unwatched;
+            let replaced = followed;
             followed = self.poll(session, by, deadline).await?;
-            followed.progress.unwatched = unwatched;
+            followed.progress.unwatched = replaced.progress.unwatched;
+            followed.last_concurrent = followed.last_concurrent.max(replaced.last_concurrent);
         }
         Ok(followed)
     }
@@ -153,7 +169,7 @@ impl AwaitedHooks {
     }
 
     /// Polls change `id` and prints its progress, until the change ends or the deadline passes.
-    async fn poll(
+    pub(crate) async fn poll(
         &self,
         session: &Session,
         id: u64,
@@ -186,6 +202,10 @@ impl AwaitedHooks {
                     followed.last_error = Some(error.to_string());
                     return Ok(followed);
                 }
+            }
+
+            if followed.is_in_progress() {
+                followed.last_concurrent = followed.progress.last_change;
             }
 
             let has_advanced = steps.print(

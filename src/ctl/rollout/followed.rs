@@ -21,6 +21,8 @@ use crate::fleet::rollout::{
 pub(crate) struct FollowedChange {
     pub(crate) id: u64,
     pub(crate) progress: ChangeProgress,
+    /// The ID of the last change of any keys that was seen while this change was in progress.
+    pub(crate) last_concurrent: u64,
     pub(super) overview: Overview,
     /// The error of the last poll, if the wait timed out without a response from the cluster.
     pub(super) last_error: Option<String>,
@@ -34,6 +36,7 @@ impl FollowedChange {
                 outcome: Some(ChangeOutcome::InProgress),
                 ..ChangeProgress::default()
             },
+            last_concurrent: 0,
             overview: Overview::default(),
             last_error: None,
         }
@@ -41,6 +44,10 @@ impl FollowedChange {
 
     pub(crate) fn has_succeeded(&self) -> bool {
         self.progress.outcome == Some(ChangeOutcome::Succeeded)
+    }
+
+    pub(crate) fn is_undone(&self) -> bool {
+        self.is_undone_by_cluster() || self.progress.undone_by.is_some()
     }
 
     pub(crate) fn is_undone_by_cluster(&self) -> bool {
@@ -209,7 +216,7 @@ impl FollowedChange {
     /// Returns whether the change is neither undone nor superseded. Only then does the current
     /// state of the rollouts describe this change.
     pub(crate) fn is_in_effect(&self) -> bool {
-        !self.is_superseded() && !self.is_undone_by_cluster() && self.progress.undone_by.is_none()
+        !self.is_superseded() && !self.is_undone()
     }
 
     fn is_superseded(&self) -> bool {
@@ -219,7 +226,7 @@ impl FollowedChange {
         )
     }
 
-    fn is_in_progress(&self) -> bool {
+    pub(crate) fn is_in_progress(&self) -> bool {
         self.progress.outcome == Some(ChangeOutcome::InProgress)
     }
 

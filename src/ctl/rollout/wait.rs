@@ -22,7 +22,7 @@ use crate::fleet::rollout::{
 };
 use crate::host::stderr;
 
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The minimum time to wait for hosts to confirm that they have reread their keys and hook files.
 /// It applies even if `--timeout` is shorter.
@@ -37,11 +37,11 @@ const CONFIRMATION_MAX: Duration = Duration::from_secs(15);
 
 /// How long `etcdctl` waits before it reports a host as failed and skipped. The host may be about
 /// to retry, and the cluster does not say whether it will.
-const RETRY_GRACE: Duration = Duration::from_secs(3);
+pub(super) const RETRY_GRACE: Duration = Duration::from_secs(3);
 
 /// How long `etcdctl` waits before it reports a failure, when a hook cannot start applying a
 /// change. This gives the hook time to restart or reconnect.
-const RESTART_GRACE: Duration = Duration::from_secs(20);
+pub(super) const RESTART_GRACE: Duration = Duration::from_secs(20);
 
 pub(crate) struct AwaitedRollouts {
     pub(super) selection: RolloutSelection,

@@ -18,6 +18,7 @@
 //! - `overview`: the records as the API shows them.
 //! - `progress`: a host's report about a state hook.
 //! - `outcome`: the result of a key change.
+//! - `change_queue`: the open key changes that a guarded change waits for.
 //! - `state`, `coordinator`: the records and rules from cluster version 6 on. The coordinator runs
 //!   on the leader.
 //! - `legacy`: the records and rules of cluster versions 4 and 5.
@@ -27,6 +28,7 @@
 
 pub(crate) mod advice;
 mod change;
+mod change_queue;
 pub(crate) mod coordinator;
 mod instances;
 pub(crate) mod legacy;
@@ -42,6 +44,7 @@ pub(crate) mod tests;
 mod view;
 
 pub(crate) use change::{Change, FleetRequest, REASON_MAX, Refusal};
+pub(crate) use change_queue::{ChangeQueue, ChangeQueueQuery, OpenChange, OpenState, QueuedJob};
 pub(crate) use instances::{ListAnnounced, is_same_service, matches_service_name, to_service_keys};
 pub(crate) use outcome::{
     AutomaticUndo, ChangeOutcome, ChangeProgress, HookResult, HookStage, ListedChange,

@@ -151,6 +151,12 @@ pub(crate) struct ChangeProgress {
     /// The IDs of the changes in progress below the queried prefixes, oldest first. Empty if the
     /// query is about one change instead of prefixes.
     pub(crate) in_progress: Vec<u64>,
+    /// The unfinished hooks, without those that have applied the last change below the queried
+    /// prefixes. `None` if the query is about one change, or if the member runs release 0.4.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lagging: Option<Vec<HookResult>>,
+    /// The ID of the last change of any keys, or 0 if the member runs release 0.4.0.
+    pub(crate) last_change: u64,
     /// Whether `hooks` may be incomplete because the member is missing host reports, for example just after it has started.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) lacks_reports: bool,
@@ -164,6 +170,13 @@ pub(crate) struct ListedChange {
     pub(crate) outcome: ChangeOutcome,
     /// The ID of the earlier change that this change undoes.
     pub(crate) undoes: Option<u64>,
+}
+
+impl ChangeProgress {
+    /// Lists the hooks that may lack values below the queried prefixes.
+    pub(crate) fn list_lagging(&self) -> &[HookResult] {
+        self.lagging.as_deref().unwrap_or(&self.hooks)
+    }
 }
 
 impl ChangeOutcome {

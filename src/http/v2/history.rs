@@ -14,6 +14,7 @@ use crate::fleet::history::{
     ApplyRequest, ChangeRefusal, HISTORY_PATH, HistoryQuery, TrackedPrefix, WantedKeys,
 };
 use crate::fleet::hook_keys::HookPrefixes;
+use crate::fleet::rollout::ChangeQueueQuery;
 use crate::http::ApiState;
 use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
@@ -32,6 +33,7 @@ pub(crate) enum HistoryRoute {
     List,
     HookKeys,
     Diff,
+    Queue,
     Apply,
     Undo,
     Track,
@@ -45,6 +47,7 @@ impl HistoryRoute {
             "" => Self::List,
             "/hooks" => Self::HookKeys,
             "/diff" => Self::Diff,
+            "/queue" => Self::Queue,
             "/apply" => Self::Apply,
             "/undo" => Self::Undo,
             "/track" => Self::Track,
@@ -120,8 +123,15 @@ async fn respond(
             check_values(api, &wanted)?;
             return encode(service.diff_keys(caller, wanted).await?).await;
         }
+        HistoryRoute::Queue => {
+            let query: ChangeQueueQuery = parse(body).await?;
+            check_keyspace(hides_v2.then_some(query.api))?;
+            let reports = api.administration.reports.clone();
+            return encode(service.read_change_queue(caller, reports, query).await?).await;
+        }
         HistoryRoute::Apply => {
-            let order: ApplyRequest = parse(body).await?;
+            let mut order: ApplyRequest = parse(body).await?;
+            order.after = parse_after(request.uri().query().unwrap_or_default())?;
             check_values(api, &order.wanted)?;
             HistoryOperation::Apply(order)
         }
@@ -133,6 +143,15 @@ async fn respond(
         check_keyspace(service.find_changed_keyspace(&order))?;
     }
     encode(service.commit_order(caller, order, key.as_deref()).await?).await
+}
+
+fn parse_after(query: &str) -> Result<Option<u64>, ChangeRefusal> {
+    let text = query
+        .split('&')
+        .find_map(|pair| pair.strip_prefix("after="));
+    text.map(str::parse)
+        .transpose()
+        .map_err(|_| ChangeRefusal::Invalid("after must be the ID of a change".to_owned()))
 }
 
 /// Fails if the keyspace that a request uses at an address without the v2 API is that of v2.

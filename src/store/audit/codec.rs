@@ -22,11 +22,12 @@ pub(super) const HEAD: u8 = 5;
 pub(super) const RECORD: u8 = 6;
 pub(super) const PROOF: u8 = 7;
 
-/// The type tags of the three encodings of the `apply` command. Each encoding adds fields to the previous one. The last two
-/// need cluster version 6.
+/// The type tags of the encodings of the `apply` command. Each encoding adds fields to the previous one. The second and
+/// third need cluster version 6, and the last needs version 7.
 const APPLY: u8 = 1;
 const APPLY_WITH_OPTIONS: u8 = 5;
 const APPLY_WITH_HOOKS: u8 = 6;
+const APPLY_AFTER: u8 = 7;
 
 /// Prepends an author to the body of a command, unless the body already has one.
 pub(crate) fn encode_authored(author: &Author, body: &[u8]) -> Bytes {
@@ -58,7 +59,9 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
     match &command.order {
         HistoryOperation::Apply(request) => {
             let wanted = &request.wanted;
-            let order = if !wanted.hook_prefixes.is_empty() {
+            let order = if request.after.is_some() {
+                APPLY_AFTER
+            } else if !wanted.hook_prefixes.is_empty() {
                 APPLY_WITH_HOOKS
             } else if request.needs_version_6() {
                 APPLY_WITH_OPTIONS
@@ -75,13 +78,16 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
             }
 
             put_bytes(out, wanted.file.as_bytes());
-            if order == APPLY_WITH_HOOKS {
+            if order >= APPLY_WITH_HOOKS {
                 put_texts(out, &wanted.hook_prefixes);
             }
             put_option(out, request.expect.as_ref().map(String::as_bytes));
             put_bytes(out, request.message.as_bytes());
             if order != APPLY {
                 out.extend([request.undo_on_failure, request.secret].map(u8::from));
+            }
+            if let Some(after) = request.after {
+                put_number(out, after);
             }
         }
         HistoryOperation::Undo(request) => {
@@ -105,7 +111,7 @@ pub(in crate::store) fn decode_history_command(
     let caller = caller(reader)?;
 
     let order = match reader.byte()? {
-        order @ (APPLY | APPLY_WITH_OPTIONS | APPLY_WITH_HOOKS) => {
+        order @ (APPLY | APPLY_WITH_OPTIONS | APPLY_WITH_HOOKS | APPLY_AFTER) => {
             HistoryOperation::Apply(ApplyRequest {
                 wanted: WantedKeys {
                     api: read_api(reader)?,
@@ -114,7 +120,7 @@ pub(in crate::store) fn decode_history_command(
                         Ok((read_text(reader)?, ByteString(reader.value()?)))
                     })?,
                     file: read_text(reader)?,
-                    hook_prefixes: if order == APPLY_WITH_HOOKS {
+                    hook_prefixes: if order >= APPLY_WITH_HOOKS {
                         read_list(reader, read_text)?
                     } else {
                         Vec::new()
@@ -124,6 +130,9 @@ pub(in crate::store) fn decode_history_command(
                 message: read_text(reader)?,
                 undo_on_failure: order != APPLY && reader.flag()?,
                 secret: order != APPLY && reader.flag()?,
+                after: (order == APPLY_AFTER)
+                    .then(|| reader.number())
+                    .transpose()?,
             })
         }
         2 => HistoryOperation::Undo(UndoRequest {

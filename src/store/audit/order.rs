@@ -30,6 +30,11 @@ impl Store {
         Ok(())
     }
 
+    /// Returns whether a log entry may contain [`ApplyRequest::after`].
+    pub(crate) fn has_exclusive_applies(&self) -> bool {
+        self.version >= ClusterVersion::V7
+    }
+
     /// Returns the result of the command with this idempotency token, if it succeeded recently.
     pub(crate) fn find_order_result(&self, token: [u64; 2]) -> Option<AppliedChange> {
         let mut results = self.audit.head.results.iter().rev();
@@ -194,6 +199,16 @@ impl Store {
         let planned = self.compare_prefixes(caller, Permission::ReadWrite, wanted)?;
         if (request.expect.as_ref()).is_some_and(|state| *state != planned.state) {
             return Err(ChangeRefusal::Outdated);
+        }
+        if let Some(after) = request.after {
+            // Any apply or undo counts, because the store does not know all hooks. Ordinary writes
+            // do not count, because a busy key would then keep every job from starting.
+            let mut later = self
+                .list_key_records(after)
+                .filter(|record| record.api == wanted.api);
+            if later.any(|record| record.is_apply() || record.undoes.is_some()) {
+                return Err(ChangeRefusal::Contended);
+            }
         }
         self.check_tracked_count(wanted.api, &wanted.prefixes)?;
 

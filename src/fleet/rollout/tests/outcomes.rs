@@ -2,7 +2,7 @@
 
 use super::health::backends;
 use super::site::*;
-use crate::fleet::rollout::coordinator::{AnnouncerState, KeyChange};
+use crate::fleet::rollout::coordinator::{AnnouncerState, FleetHooks, KeyChange, Queue};
 
 impl Site {
     /// Applies a key with `--undo-on-failure`, which gives the version `index`. Returns the ID of the change.
@@ -247,4 +247,54 @@ fn a_returned_turn_does_not_blame_a_change_for_an_older_failure() {
 
     site.wait(130);
     assert_eq!(site.outcome(change), "succeeded");
+}
+
+/// Returns the states of the changes that a guarded change of `key` would have to wait for.
+fn list_open(site: &Site, key: &str) -> Vec<OpenState> {
+    let state = site.table.state();
+    let query = ChangeQueueQuery {
+        api: group("app").api,
+        keys: vec![key.to_owned()],
+        job: None,
+    };
+    let list_announced = |_: &str| Vec::from_iter(site.announced.values().cloned());
+    let turns = Queue::new(state, &list_announced);
+
+    let open =
+        FleetHooks::new(state, &site.hook_reports).list_open_changes(&site.history, &turns, &query);
+    open.iter().map(|change| change.state).collect()
+}
+
+#[test]
+fn a_change_is_open_for_all_keys_of_its_hook_from_its_write_to_its_end() {
+    let key = format!("{}/threads", group("app").key);
+    let mut site = Site::new(6, "a b");
+    site.write("port", 2);
+    assert_eq!(list_open(&site, &key), [OpenState::Waiting]);
+
+    assert_eq!(site.ask("a", 2), "ok");
+    assert_eq!(list_open(&site, &key), [OpenState::Running]);
+    assert!(list_open(&site, "/elsewhere").is_empty());
+
+    site.pass("a", 2);
+    site.update("b", 2);
+    assert!(list_open(&site, &key).is_empty());
+}
+
+#[test]
+fn a_change_is_stuck_at_the_last_instance_unless_it_has_caused_the_loss() {
+    for (is_cause, expected) in [(true, OpenState::Running), (false, OpenState::Stuck)] {
+        let mut site = backends("a b");
+        if !is_cause {
+            site.report("a", AnnouncerState::Down);
+            site.wait(60);
+        }
+
+        site.write("port", 2);
+        site.update("a", 2);
+        site.report("a", AnnouncerState::Down);
+        site.wait(if is_cause { 10 } else { 100 });
+        assert_ne!(site.ask("b", 2), "ok");
+        assert_eq!(list_open(&site, &group("app").key), [expected]);
+    }
 }

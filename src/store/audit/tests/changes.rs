@@ -154,3 +154,29 @@ fn a_preview_knows_the_files_of_restored_keys_and_of_dropped_prefixes() {
         assert!(preview("other.yaml", "/t").dropped_prefixes.is_empty());
     }
 }
+
+#[test]
+fn only_one_of_the_applies_that_have_seen_the_same_queue_is_written() {
+    for api in APIS {
+        let mut site = Site::at(ClusterVersion::V7, api);
+        let seen = site.apply(&[("/s/a", "first")]).expect("applied").id;
+        site.put("/s/a", "by hand", None);
+
+        // Send both entries unchecked, as two members do that have not yet applied the other's.
+        for (token, prefix, is_written) in [([7, 1], "/t", true), ([7, 2], "/u", false)] {
+            site.send(&codec::encode_history_command(&HistoryCommand {
+                token,
+                caller: Principal::Root,
+                order: HistoryOperation::Apply(ApplyRequest {
+                    wanted: to_wanted(api, "other.yaml", prefix, "x"),
+                    after: seen,
+                    ..ApplyRequest::default()
+                }),
+            }));
+            let stored = site
+                .store
+                .find_stored(api, format!("{prefix}/a").as_bytes());
+            assert_eq!(stored.is_some(), is_written, "{prefix}");
+        }
+    }
+}

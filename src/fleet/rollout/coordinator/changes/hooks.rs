@@ -172,7 +172,7 @@ impl<'a> KnownHook<'a> {
 
     /// Returns the hook's progress in applying a key change. `since` is the store index just before
     /// that change.
-    pub(super) fn rate(&self, since: u64) -> HookResult {
+    pub(crate) fn rate(&self, since: u64) -> HookResult {
         let state = self.fleet.state;
         if state.has_drain(self.host, Cause::Operator) {
             return self.at(HookStage::Drained);

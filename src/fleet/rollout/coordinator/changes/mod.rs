@@ -8,10 +8,12 @@
 //! - `baseline` tracks the last version of the keys that succeeded on all hosts.
 //! - `suspects` lists the possible causes of a failure.
 //! - `verdict` decides the outcome.
+//! - `open` lists the changes that a guarded change must wait for.
 
 mod baseline;
 mod hooks;
 mod intake;
+mod open;
 mod sources;
 mod suspects;
 mod trials;

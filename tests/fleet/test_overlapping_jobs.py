@@ -1,0 +1,121 @@
+"""Guarded jobs queue behind the open changes of their hooks, and succeed only if their whole file is in force. Needs root."""
+
+import json
+
+import pytest
+from fixture.keys_file import PREFIX
+from fixture.pipeline import BALANCER, FIRST, Job, Pipeline
+from fixture.processes import wait_for
+
+WARNING = "an automatic undo may be impossible"
+
+
+@pytest.fixture
+def api():
+    return "v2"
+
+
+@pytest.fixture
+def ci(programs, processes, api):
+    return Pipeline(programs, processes, api)
+
+
+def write_prefix(ci, prefix, keys):
+    path = ci.file.with_name(prefix.replace("/", "_"))
+    path.write_text(json.dumps({"api": ci.api, "keys": {prefix: keys}}))
+    return path
+
+
+def queue_job(ci, file):
+    """Start a job, and check that it waits without having written."""
+    before = len(ci.list_changes())
+    job = Job(ci, file)
+    wait_for(lambda: "waiting for" in job.read_output() or len(ci.list_changes()) > before, "the job waits or writes")
+    assert len(ci.list_changes()) == before, job.read_output()
+    return job
+
+
+def test_jobs_start_in_their_order_after_the_change_ahead_and_its_undo(ci):
+    host = ci.add_host("w1")
+    cancelled, gate = ci.start_held_job(host, "good")
+    cancelled.kill()
+    assert "nothing was changed" in ci.ctl("apply", ci.commit(value="late"), "--undo-on-failure", "--timeout", "0.1", status=5)
+
+    # The last job reverts the commits before it, so it has no difference when it arrives.
+    jobs = [queue_job(ci, ci.commit(value=value)) for value in ("bad", "better", "good")]
+    gate.unlink()
+    for job, status in zip(jobs, (5, 0, 0), strict=True):
+        assert WARNING not in job.finish(status)
+
+    assert ci.list_undone() == [jobs[0].wait_until_written().change]
+    assert [value for _, event, value in host.read_journal() if event == "begins"] == ["first", "good", "bad", "good", "better", "good"]
+
+
+@pytest.mark.parametrize(("api", "rollout"), [("v2", {"at-once": 1}), ("v3", None)])
+def test_jobs_for_other_prefixes_of_one_hook_wait_for_each_other_and_for_an_unreadable_change(ci, rollout):
+    private = "/config/private"
+    template = {"inline": "{{ get('/config/lb/mode') ~ get('/config/private/mode', '') ~ get('/config/app/value') }}"}
+    host = ci.add_host("w1", key=[PREFIX, BALANCER, private], template=template, rollout=rollout)
+    gate = host.flag("hold-new-first")
+    ci.member.ctl("apply", write_prefix(ci, private, {"mode": "new-"}))
+
+    good = queue_job(ci, write_prefix(ci, PREFIX, FIRST | {"value": "good"}))
+    bad = queue_job(ci, write_prefix(ci, BALANCER, FIRST | {"mode": "bad"}))
+    gate.unlink()
+    good.finish(0)
+    bad.finish(5)
+    assert ci.list_undone() == [bad.wait_until_written().change]
+    assert host.read() == "new-good"
+
+
+def test_a_repair_passes_a_failed_or_paused_change_with_a_warning(ci):
+    host = ci.add_host("w1")
+    ci.ctl("apply", ci.commit(value="bad"), "--wait", status=5)
+    assert f"has failed; {WARNING}" in ci.start_job(value="good").finish(0)
+
+    ci.ctl("rollout", "pause", PREFIX)
+    ci.ctl("apply", ci.commit(value="doubtful"))
+    repair = ci.start_job(value="better")
+    ci.ctl("rollout", "unpause", PREFIX)
+    assert f"is paused; {WARNING}" in repair.finish(0)
+    assert host.read() == "better"
+
+
+@pytest.mark.parametrize(("api", "value", "status"), [("v2", "bad", 5), ("v3", "good", 0)])
+def test_a_job_shares_the_outcome_of_the_open_change_that_wrote_its_other_value(ci, value, status):
+    host = ci.add_host("w1")
+    ci.add_host("lb", BALANCER, rollout=None)
+    cancelled, gate = ci.start_held_job(host, value)
+    cancelled.kill()
+
+    job = ci.start_job(value=value, balancer="new")
+    wait_for(lambda: ci.read_outcome(job.change) == {"kind": "succeeded"}, "its own change succeeds", interval=0.2)
+    gate.unlink()
+    job.finish(status)
+    assert bool(ci.diff()) == bool(status)
+
+
+def test_a_halt_of_another_hook_fails_a_job_only_if_that_hook_lacks_a_value_of_the_file(ci):
+    template = {"inline": "{{ get('/config/private/mode', '') ~ get('/config/app/value') }}"}
+    host = ci.add_host("w1", key=[PREFIX, "/config/private"], template=template)
+    ci.add_host("lb", BALANCER, rollout=None)
+    ci.member.ctl("set", "/config/private/mode", "bad")
+    ci.wait_for_report(host, "rolled back")
+    ci.ctl("apply", ci.commit(balancer="new"), "--wait")
+
+    ci.ctl("apply", ci.commit(balancer="new", value="second"), "--wait", status=5)
+    done = ci.attempt("-o", "json", "apply", ci.commit(balancer="newer", value="second"), "--wait")
+    assert done.returncode == 5, done
+    assert not json.loads(done.stdout)["wait"]["complete"]
+    assert "failed on w1" in done.stderr
+
+
+def test_a_value_that_is_replaced_during_the_wait_fails_the_job_unless_its_successor_succeeds(ci):
+    host = ci.add_host("w1")
+    ci.add_host("lb", BALANCER, rollout=None)
+
+    for successor, status in ("good", 0), ("bad", 5):
+        job, gate = ci.start_held_job(host, f"before-{successor}")
+        ci.ctl("apply", write_prefix(ci, BALANCER, FIRST | {"value": successor}), "--wait", status=status)
+        gate.unlink()
+        job.finish(status)

@@ -239,6 +239,14 @@ pub(crate) struct HistoryPage {
     pub(crate) changes: Vec<HistoryEntry>,
     /// Whether older records also match the query.
     pub(crate) more: bool,
+    /// Whether a change that is newer than the listed ones may have written the queried key. Its
+    /// record had too many keys to list them all.
+    #[serde(
+        default,
+        rename = "mayOmitNewer",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub(crate) may_omit_newer: bool,
     /// The prefixes whose changes the history records. A prefix is listed if the caller may read
     /// it, or if it contains the queried key.
     pub(crate) tracked: Vec<TrackedPrefix>,

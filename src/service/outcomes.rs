@@ -180,10 +180,29 @@ impl Survey<'_> {
             })
         };
 
+        let mut searches = BTreeMap::new();
+        let mut has_unrecorded_change = |scope: KeyScope, after: u64| {
+            *searches
+                .entry((scope, after))
+                .or_insert_with_key(|(scope, _)| {
+                    !self
+                        .store
+                        .list_unrecorded_keys(scope, after, u64::MAX)
+                        .is_empty()
+                })
+        };
+
         for hook in self.fleet.list().filter(|hook| is_selected(&hook.scope())) {
-            progress
-                .hooks
-                .push(hook.rate_present(find_since(hook.scope())));
+            let mut result = hook.rate_present(find_since(hook.scope()));
+
+            // A hook without `rollout` answers no probe, so look for a write that it has not
+            // applied, and that the history lacks.
+            let applied = hook.applied_index();
+            let is_unconfirmed = result.phase.is_none() && result.stage == HookStage::Applied;
+            if is_unconfirmed && has_unrecorded_change(hook.scope(), applied) {
+                result = hook.rate_present(applied);
+            }
+            progress.hooks.push(result);
         }
         progress
             .hooks
@@ -193,6 +212,13 @@ impl Survey<'_> {
             .iter()
             .any(|hook| hook.stage == HookStage::RollingBack);
         progress.hooks.extend(self.list_unchecked(is_selected));
+        progress.index = Some(self.store.position_in(*api));
+        progress.applied_index = progress
+            .hooks
+            .iter()
+            .filter(|hook| hook.phase.is_none() && hook.stage.is_pending())
+            .map(|hook| self.fleet.find(&hook.group, &hook.host).applied_index())
+            .min();
         progress.lagging = Some(self.list_lagging(&progress.hooks));
 
         let is_unwatched =

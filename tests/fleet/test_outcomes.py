@@ -105,3 +105,22 @@ def test_a_halt_names_an_untracked_key_and_no_change_that_has_succeeded(ci):
     assert "/config/secrets" in error
     assert ci.read_rollout()["halt"]["suspects"] == [{"kind": "untracked-key", "key": "/config/secrets"}]
     assert ci.list_undone() == []
+
+
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_a_temporary_key_of_a_role_does_not_get_the_change_of_root_undone(ci):
+    template = {"inline": "{{ get('/config/app/flag', '') ~ get('/config/app/value') }}"}
+    ci.add_host("w1", template=template)
+    ci.ctl("rollout", "pause", PREFIX)
+    if ci.api == "v3":
+        ci.ctl("v3", "put", f"{PREFIX}/flag", "bad", "--lease", ci.ctl("v3", "lease", "grant", "600").split()[1])
+    else:
+        ci.ctl("set", f"{PREFIX}/flag", "bad", "--ttl", "600")
+
+    ci.member.ctl("apply", ci.commit(value="good"), "--undo-on-failure", "--timeout", "0.1", status=5)
+    change = ci.list_changes()[0]["id"]
+    ci.ctl("rollout", "unpause", PREFIX)
+
+    suspects = wait_for(lambda: ci.read_outcome(change).get("suspects"), "the change fails", interval=0.2)
+    assert suspects == [{"kind": "change", "id": change}, {"kind": "untracked-key", "key": PREFIX}]
+    assert ci.get() == "good"

@@ -83,3 +83,20 @@ def test_a_value_that_no_host_has_tried_fails_the_repeated_job_too(ci):
 
     assert "no host has tried it" in ci.start_job(value="bad").finish(5)
     assert "no host has confirmed" in ci.ctl("apply", ci.commit(value="bad"), "--wait", status=5)
+
+
+@pytest.mark.parametrize(("api", "is_tracked"), [("v2", False), ("v3", True)])
+def test_rollout_wait_covers_a_hook_without_rollout_on_the_same_key(programs, processes, api, is_tracked):
+    ci = Pipeline(programs, processes, api)
+    ci.add_host("w1")
+    plain = ci.add_host("w2", key=[BALANCER, PREFIX], rollout=None, wait={"min": 1})
+    if not is_tracked:
+        ci.member.ctl("history", "--untrack", PREFIX)
+
+    plain.flag("fail-second")
+    ci.put(f"{PREFIX}/value", "second")
+    assert "failed on w2" in ci.ctl("rollout", "wait", PREFIX, status=5)
+
+    ci.put(f"{PREFIX}/value", "third")
+    ci.ctl("rollout", "wait", PREFIX)
+    assert plain.count("serves", "third") == 1

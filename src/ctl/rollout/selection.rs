@@ -34,7 +34,11 @@ impl RolloutSelection {
     /// Returns whether the selection also includes hooks without a `rollout` setting. The cluster
     /// lists such hooks only if it has a coordinator, which needs cluster version 6.
     pub(super) fn has_all_hooks(&self, overview: &Overview) -> bool {
-        overview.has_coordinator && matches!(self, Self::Overlapping { .. })
+        overview.has_coordinator && !matches!(self, Self::Named { hook: Some(_), .. })
+    }
+
+    pub(super) fn is_named(&self) -> bool {
+        matches!(self, Self::Named { .. })
     }
 
     pub(super) fn is_all(&self) -> bool {
@@ -89,7 +93,8 @@ impl RolloutSelection {
         overview
             .rollouts
             .retain(|rollout| api.is_none_or(|api| api == rollout.group.api));
-        if self.has_all_hooks(&overview) || !overview.rollouts.is_empty() {
+        let needs_rollout = self.is_named() || !overview.has_coordinator;
+        if !needs_rollout || !overview.rollouts.is_empty() {
             return Ok(overview);
         }
 

@@ -81,7 +81,7 @@ pub(super) async fn describe_origin(
 }
 
 /// Returns the last recorded change to `keys` or their descendants, up to `index`. Returns `None`
-/// if there is no such change, or if a request fails.
+/// if there is no such change, if the history may lack a newer one, or if a request fails.
 pub(super) async fn find_change(
     session: &Session,
     api: Api,
@@ -97,7 +97,11 @@ pub(super) async fn find_change(
             limit: Some(1),
             ..HistoryQuery::default()
         };
-        changes.extend(session.client.fetch_history(&query).await.ok()?.changes);
+        let page = session.client.fetch_history(&query).await.ok()?;
+        if page.may_omit_newer {
+            return None;
+        }
+        changes.extend(page.changes);
     }
     changes.into_iter().max_by_key(|change| change.id)
 }

@@ -14,9 +14,11 @@ use super::explain::{describe, to_line};
 use super::hooks::{is_unfinished, list_unregistered};
 use super::suspects::find_change;
 use crate::agent::hook::{Subject, read_state};
-use crate::client::Client;
+use crate::api::Api;
+use crate::client::{Client, RecordError};
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
+use crate::fleet::history::HistoryQuery;
 use crate::fleet::rollout::{
     ChangeProgress, Group, HookResult, HookStage, ListedHalt, ListedHost, ListedRollout, Obstacle,
     Overview, Phase,
@@ -49,6 +51,14 @@ pub(super) struct WaitTargets {
     pub(super) lacks_reports: bool,
     /// The hooks that are no longer waited for, because their hosts have stopped reporting.
     left_out: Vec<HookResult>,
+    pub(super) starts: BTreeMap<Api, WaitStart>,
+}
+
+/// The state of a keyspace at the first poll of a wait.
+pub(super) struct WaitStart {
+    pub(super) index: Option<u64>,
+    /// The IDs of the changes in progress below the awaited prefixes.
+    pub(super) open_changes: Vec<u64>,
 }
 
 struct RolloutProbe {
@@ -78,6 +88,7 @@ impl WaitTargets {
             hooks: Vec::new(),
             lacks_reports: false,
             left_out: Vec::new(),
+            starts: BTreeMap::new(),
         }
     }
 
@@ -187,7 +198,14 @@ impl WaitTargets {
 
     /// Stores the hook statuses from the coordinator, and decides whether to stop waiting for hosts
     /// that no longer report. Call this after [`WaitTargets::observe`].
-    pub(super) fn observe_hooks(&mut self, overview: &Overview, progress: ChangeProgress) {
+    ///
+    /// With `needs_rollout`, a hook without `rollout` cannot stand in for silent hosts.
+    pub(super) fn observe_hooks(
+        &mut self,
+        overview: &Overview,
+        progress: ChangeProgress,
+        needs_rollout: bool,
+    ) {
         self.hooks = progress.hooks;
         self.lacks_reports = progress.lacks_reports;
 
@@ -197,9 +215,10 @@ impl WaitTargets {
                 .iter()
                 .any(|host| !host.is_drained && self.has_passed(rollout, host))
         });
-        let has_passed_elsewhere = list_unregistered(overview, &self.hooks)
-            .iter()
-            .any(|hook| hook.stage == HookStage::Applied);
+        let has_passed_elsewhere = !needs_rollout
+            && list_unregistered(overview, &self.hooks)
+                .iter()
+                .any(|hook| hook.stage == HookStage::Applied);
 
         // Once any host has applied the keys successfully, stop waiting for the hosts that no
         // longer report.
@@ -382,6 +401,31 @@ impl WaitTargets {
             .find_state(rollout, host)
             .is_some_and(|(_, state)| *state != current_digest);
         Ok(has_changed.then(|| format!("{}: {cause}", describe(&rollout.group))))
+    }
+
+    /// Returns an explanation if a change that was in progress when the wait began has since been
+    /// undone. The rollouts need not show that, because another hook may have failed the change.
+    pub(super) async fn find_undone_change(
+        &self,
+        client: &Client,
+    ) -> Result<Option<String>, RecordError> {
+        for (&api, start) in &self.starts {
+            for &id in &start.open_changes {
+                let query = HistoryQuery {
+                    id: Some(id),
+                    api: Some(api),
+                    ..HistoryQuery::default()
+                };
+                let change = client.fetch_history(&query).await?.changes.pop();
+
+                if let Some(undo) = change.and_then(|change| change.undone_by)
+                    && !start.open_changes.contains(&undo)
+                {
+                    return Ok(Some(format!("change {id} was undone by change {undo}")));
+                }
+            }
+        }
+        Ok(None)
     }
 
     fn suspect_reversal(&self, rollout: &ListedRollout, host: &ListedHost) -> Option<String> {

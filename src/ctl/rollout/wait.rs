@@ -12,7 +12,7 @@ use super::hooks::find_rollout;
 use super::outcome::{WaitOutcome, WaitReport};
 use super::progress::{WaitProgress, list_steps};
 use super::selection::RolloutSelection;
-use super::targets::WaitTargets;
+use super::targets::{WaitStart, WaitTargets};
 use crate::agent::hook::{Api, Subject, find_if_empty, has_keys};
 use crate::client::RecordError;
 use crate::ctl::session::Session;
@@ -42,6 +42,10 @@ pub(super) const RETRY_GRACE: Duration = Duration::from_secs(3);
 /// How long `etcdctl` waits before it reports a failure, when a hook cannot start applying a
 /// change. This gives the hook time to restart or reconnect.
 pub(super) const RESTART_GRACE: Duration = Duration::from_secs(20);
+
+/// The minimum time to wait for a member that has just started to collect the hosts' reports. It
+/// applies even if `--timeout` is shorter.
+const REPORT_GRACE: Duration = Duration::from_secs(11);
 
 pub(crate) struct AwaitedRollouts {
     pub(super) selection: RolloutSelection,
@@ -212,6 +216,13 @@ impl AwaitedRollouts {
                 }
             }
         }
+        if outcome == WaitOutcome::Applied
+            && self.selection.is_named()
+            && let Some(undone) = targets.find_undone_change(&session.client).await?
+        {
+            outcome = WaitOutcome::Superseded;
+            remarks.push(undone);
+        }
 
         let mut report = WaitReport::new(outcome, overview, targets);
         report
@@ -244,7 +255,7 @@ impl AwaitedRollouts {
             let request = async {
                 targets.read(&session.client, overview).await?;
                 let latest = self.fetch(session, &probed).await?;
-                let hooks = self.fetch_hooks(session, overview).await?;
+                let hooks = self.fetch_hooks(session, overview, targets).await?;
                 Ok((latest, hooks))
             };
             let polled = timeout(deadline.remaining().max(RESPONSE_TIMEOUT), request).await;
@@ -253,7 +264,7 @@ impl AwaitedRollouts {
                 Ok((latest, hooks)) => {
                     *overview = self.selection.filter(latest)?;
                     targets.observe(overview, &probed);
-                    targets.observe_hooks(overview, hooks);
+                    targets.observe_hooks(overview, hooks, self.selection.is_named());
 
                     let has_no_hooks = overview.rollouts.is_empty() && targets.hooks.is_empty();
                     if has_no_hooks && !targets.lacks_reports {
@@ -271,7 +282,9 @@ impl AwaitedRollouts {
                         targets.lacks_reports && self.selection.has_all_hooks(overview);
                     match decide_outcome(targets, overview, start.elapsed(), is_overdue) {
                         Some(WaitOutcome::FaultyHosts | WaitOutcome::FailedHooks) if may_retry => {}
-                        Some(WaitOutcome::Applied) if may_miss_hook && is_overdue => {
+                        Some(WaitOutcome::Applied)
+                            if may_miss_hook && is_overdue && start.elapsed() >= REPORT_GRACE =>
+                        {
                             let remark = "the member has not yet heard from all hosts".to_owned();
                             return Ok((WaitOutcome::TimedOut, Some(remark)));
                         }
@@ -302,6 +315,7 @@ impl AwaitedRollouts {
         &self,
         session: &Session,
         overview: &Overview,
+        targets: &mut WaitTargets,
     ) -> Result<ChangeProgress, RecordError> {
         let has_all_hooks = self.selection.has_all_hooks(overview);
         let mut selected = ChangeProgress::default();
@@ -316,7 +330,7 @@ impl AwaitedRollouts {
                 .rollouts
                 .iter()
                 .any(|rollout| rollout.group.api == api);
-            if named.is_empty() || !(has_rollout || has_all_hooks) {
+            if named.is_empty() || (self.selection.is_named() && !has_rollout) {
                 continue;
             }
 
@@ -325,14 +339,23 @@ impl AwaitedRollouts {
                 api,
                 prefixes: named.into_iter().map(|(_, prefix)| prefix).collect(),
             };
-            let progress = session.client.fetch_progress(&query).await?;
+            let mut progress = session.client.fetch_progress(&query).await?;
+            let start = targets.starts.entry(api).or_insert_with(|| WaitStart {
+                index: progress.index,
+                open_changes: progress.in_progress.clone(),
+            });
+            if let Some(index) = start.index {
+                progress.ignore_changes_after(index);
+            }
+
             selected.lacks_reports |= progress.lacks_reports;
             selected.hooks.extend(progress.hooks);
         }
 
-        selected
-            .hooks
-            .retain(|hook| has_all_hooks || find_rollout(overview, &hook.group).is_some());
+        selected.hooks.retain(|hook| {
+            let is_of_other_rollout = self.selection.is_named() && hook.phase.is_some();
+            find_rollout(overview, &hook.group).is_some() || (has_all_hooks && !is_of_other_rollout)
+        });
         Ok(selected)
     }
 

@@ -157,6 +157,12 @@ pub(crate) struct ChangeProgress {
     pub(crate) lagging: Option<Vec<HookResult>>,
     /// The ID of the last change of any keys, or 0 if the member runs release 0.4.0.
     pub(crate) last_change: u64,
+    /// The present index of the keyspace. Set only if the query is about prefixes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) index: Option<u64>,
+    /// The lowest index that the pending hooks without `rollout` have applied, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) applied_index: Option<u64>,
     /// Whether `hooks` may be incomplete because the member is missing host reports, for example just after it has started.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) lacks_reports: bool,
@@ -173,6 +179,22 @@ pub(crate) struct ListedChange {
 }
 
 impl ChangeProgress {
+    /// Counts the pending hooks without `rollout` as applied, if they lack only changes after
+    /// `index`. Otherwise a key that keeps changing would prolong a wait forever.
+    pub(crate) fn ignore_changes_after(&mut self, index: u64) {
+        if self.applied_index <= Some(index) {
+            return;
+        }
+
+        for hook in &mut self.hooks {
+            if hook.phase.is_none()
+                && matches!(hook.stage, HookStage::Waiting | HookStage::Changing)
+            {
+                hook.stage = HookStage::Applied;
+            }
+        }
+    }
+
     /// Lists the hooks that may lack values below the queried prefixes.
     pub(crate) fn list_lagging(&self) -> &[HookResult] {
         self.lagging.as_deref().unwrap_or(&self.hooks)

@@ -52,6 +52,10 @@ impl ChangeHistory for Store {
         })
     }
 
+    fn list_unrecorded_keys(&self, scope: &KeyScope, after: u64, until: u64) -> Vec<String> {
+        self.search_unrecorded(scope, after, until)
+    }
+
     fn check_undo(&self, id: u64) -> Result<(), UndoObjection> {
         let Err(refusal) = self.plan_automatic_undo(id) else {
             return Ok(());

@@ -135,7 +135,7 @@ impl Store {
         self.hosts.admits(caller) && self.access.allows(caller, Need::ChangeCluster, "")
     }
 
-    pub(super) fn position_in(&self, api: Api) -> u64 {
+    pub(crate) fn position_in(&self, api: Api) -> u64 {
         match api {
             Api::V2 => self.index,
             Api::V3 => self.keyspace().revision().unsigned_abs(),

@@ -11,6 +11,7 @@
 //! - `order`: executing a command.
 //! - `preview`: the diff as users see it.
 //! - `changes`: the queries and the automatic undo that rollouts use.
+//! - `unrecorded`: finding the changes of keys that the audit log lacks.
 //! - `proofs`: tracking which values have an authenticated author.
 //! - `hook_keys`: reading hook definitions, and whether their author was authenticated.
 //! - `query`: reading the records that a caller may see.
@@ -33,6 +34,7 @@ mod query;
 mod record;
 #[cfg(test)]
 mod tests;
+mod unrecorded;
 mod writes;
 
 pub(crate) use command::{HistoryCommand, HistoryOperation};

@@ -69,9 +69,24 @@ impl Store {
                 redact(record, &rights[api], keys[api])
             });
         let selected = visible.by_ref().take(query.limit.unwrap_or(DEFAULT_LIMIT));
-        let changes = selected
+        let changes: Vec<HistoryEntry> = selected
             .map(|record| self.describe_record(record, query))
             .collect();
+
+        // A record's keys are sorted, so a truncated record lacks only keys after its last one.
+        let newest = changes.first().map_or(0, |change| change.id);
+        let may_omit_newer = key.is_some()
+            && self.list_key_records(newest).any(|record| {
+                let api = record.api as usize;
+                let is_selected = !matches!(rights[api], KeyRights::Nothing)
+                    && query.max_index.is_none_or(|max| record.index <= max);
+                let ends_early = record
+                    .keys
+                    .last()
+                    .zip(keys[api])
+                    .is_some_and(|(last, key)| *last.key < *format!("{key}/").as_bytes());
+                record.is_truncated && is_selected && ends_early
+            });
 
         let mut tracked = Vec::new();
         for (api, rights) in apis.into_iter().zip(&rights) {
@@ -93,6 +108,7 @@ impl Store {
         HistoryPage {
             changes,
             more: visible.next().is_some(),
+            may_omit_newer,
             tracked,
             caller: String::new(),
         }

@@ -283,6 +283,21 @@ impl Keyspace {
             .collect()
     }
 
+    /// Lists the keys in `range` that were put or deleted after the revision `after`. A key can
+    /// appear twice.
+    pub(in crate::store) fn list_written<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        after: Revision,
+    ) -> impl Iterator<Item = &'a Bytes> {
+        let live = within(&self.versions.live, range).map(|(_, version)| version);
+        let past = within(&self.versions.past, range)
+            .filter_map(|(_, versions)| versions.iter().next_back());
+        live.chain(past)
+            .filter(move |version| version.mod_revision > after)
+            .map(|version| &version.key)
+    }
+
     /// Returns the key versions that were written at `revision`.
     pub(in crate::store) fn list_changes_at(&self, revision: Revision) -> &[Arc<KeyValue>] {
         self.changes.get(&revision).map_or(&[], Arc::as_ref)

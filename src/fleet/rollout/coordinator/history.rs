@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::api::Api;
-use crate::fleet::rollout::KeyScope;
+use crate::fleet::rollout::state::FleetState;
+use crate::fleet::rollout::{KeyScope, is_same_service};
 
 /// Read access to the keys and their past changes, for the leader's rollout decisions.
 pub(crate) trait ChangeHistory {
@@ -16,6 +17,10 @@ pub(crate) trait ChangeHistory {
     /// key is untracked if the history does not record its changes. Ignores keys with a TTL or a
     /// lease.
     fn has_untracked_change(&self, scope: &KeyScope, after: u64) -> bool;
+
+    /// Lists the keys in `scope` whose values differ between the indexes `after` and `until`,
+    /// although no recorded change accounts for that. Includes keys with a TTL or a lease.
+    fn list_unrecorded_keys(&self, scope: &KeyScope, after: u64, until: u64) -> Vec<String>;
 
     /// Checks that the author of change `id` could undo it now, and returns the reason if not.
     fn check_undo(&self, id: u64) -> Result<(), UndoObjection>;
@@ -62,4 +67,28 @@ impl KeyChange {
                 .any(|(key, _)| scope.watches(self.api, key))
         })
     }
+}
+
+/// Returns whether a key in `scope` has changed between the indexes `after` and `until` without a
+/// record in the history. Ignores announcements, because every rollout withdraws and renews those.
+pub(super) fn has_unrecorded_change(
+    state: &FleetState,
+    history: &dyn ChangeHistory,
+    scope: &KeyScope,
+    after: u64,
+    until: u64,
+) -> bool {
+    let keys = history.list_unrecorded_keys(scope, after, until);
+    keys.iter()
+        .any(|key| !is_announcement(state, key.trim_start_matches('/')))
+}
+
+/// Returns whether `key` is below `services/`, or belongs to a service that a trusted host announces.
+fn is_announcement(state: &FleetState, key: &str) -> bool {
+    key.starts_with("services/")
+        || state.hosts.iter().any(|(host, record)| {
+            let mut instances = record.instances.iter();
+            instances
+                .any(|(known, instance)| !instance.is_unproven && is_same_service(known, host, key))
+        })
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use super::history::{ChangeHistory, KeyChange};
+use super::history::{ChangeHistory, KeyChange, has_unrecorded_change};
 use crate::fleet::rollout::state::{FleetState, Participant, Pause, PausedUndo, Rollout};
 use crate::fleet::rollout::{Group, Refusal};
 
@@ -98,10 +98,11 @@ pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn Chang
                 .values()
                 .map(|participant| participant.hook.scope(group)),
         );
-        if scopes
-            .iter()
-            .any(|scope| history.has_untracked_change(scope, undo.applied_after))
-        {
+        let has_unlisted_write = scopes.iter().any(|scope| {
+            history.has_untracked_change(scope, undo.applied_after)
+                || has_unrecorded_change(state, history, scope, undo.applied_after, u64::MAX)
+        });
+        if has_unlisted_write {
             state.rollouts[group].pause = Some(Pause { time, undo: None });
         }
     }

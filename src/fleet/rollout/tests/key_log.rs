@@ -12,6 +12,8 @@ pub(crate) struct KeyLog {
     values: BTreeMap<String, u64>,
     /// The index of the last write of each key that the history does not track.
     pub(crate) untracked: BTreeMap<(Api, String), u64>,
+    /// The index of the last change of each key with a TTL or a lease.
+    pub(crate) temporary: BTreeMap<String, u64>,
 }
 
 impl KeyLog {
@@ -50,6 +52,14 @@ impl ChangeHistory for KeyLog {
         self.untracked
             .iter()
             .any(|((api, key), index)| *index > after && scope.watches(*api, key))
+    }
+
+    fn list_unrecorded_keys(&self, scope: &KeyScope, after: u64, until: u64) -> Vec<String> {
+        let mut changed = self.temporary.clone();
+        changed.retain(|key, index| {
+            after < *index && *index <= until && scope.watches(scope.api, key)
+        });
+        changed.into_keys().collect()
     }
 
     fn check_undo(&self, id: u64) -> Result<(), UndoObjection> {

@@ -298,3 +298,23 @@ fn a_change_is_stuck_at_the_last_instance_unless_it_has_caused_the_loss() {
         assert_eq!(list_open(&site, &group("app").key), [expected]);
     }
 }
+
+#[test]
+fn a_temporary_key_that_the_failed_host_has_read_is_a_suspect_unless_it_is_an_announcement() {
+    let flag = format!("{}/flag", group("app").key);
+
+    for (key, index, is_undone) in [
+        (&*flag, 2, false),
+        (&*flag, 4, true),
+        ("/services/db/c", 2, true),
+    ] {
+        let mut site = Site::new(6, "a b");
+        site.facts.keys.push("/services/db".to_owned());
+        site.history.temporary.insert(key.to_owned(), index);
+        let change = site.write("port", 3);
+
+        site.fail("a", 3, Phase::RolledBack);
+        assert_eq!(site.outcome(change), "failed");
+        assert_eq!(site.undone.contains(&change), is_undone, "{key} {index}");
+    }
+}

@@ -180,3 +180,69 @@ fn only_one_of_the_applies_that_have_seen_the_same_queue_is_written() {
         }
     }
 }
+
+#[test]
+fn a_temporary_key_is_an_unrecorded_change_if_its_value_differs() {
+    for api in APIS {
+        let mut site = Site::at(ClusterVersion::V6, api);
+        site.store =
+            image::decode(&site.to_image(), HistoryLimits::default()).expect("a valid image");
+        let scope = KeyScope {
+            api,
+            keys: vec!["/s".into()],
+            recursive: true,
+        };
+        let mut list = |change: fn(&mut Site)| {
+            let before = site.store.position_in(api);
+            change(&mut site);
+            let until = site.store.position_in(api);
+            site.put("/s/later", &until.to_string(), TTL);
+            site.store
+                .list_unrecorded_keys(&scope, before, until)
+                .join(" ")
+        };
+
+        assert_eq!(
+            list(|site| assert!(site.apply(&[("/s/d/a", "x")]).is_ok())),
+            ""
+        );
+        assert_eq!(list(|site| site.put("/s/flag", "x", TTL)), "/s/flag");
+        assert_eq!(list(|site| site.put("/s/flag", "x", TTL)), "");
+        assert_eq!(list(|site| site.put("/s/flag", "y", TTL)), "/s/flag");
+        assert_eq!(list(|site| site.remove_all("/s/flag")), "/s/flag");
+        assert_eq!(list(|site| site.put("/s2", "x", TTL)), "");
+        assert_eq!(
+            list(|site| assert!(site.apply(&[("/s/b", "x")]).is_ok())),
+            ""
+        );
+    }
+}
+
+#[test]
+fn the_history_of_a_key_points_out_a_truncated_record_that_may_omit_it() {
+    let mut site = Site::new(Api::V3);
+    site.apply(&[("/s/a", "x"), ("/s/z/port", "x")])
+        .expect("applied");
+    for number in 0..17 {
+        let put = Op::Put(mvcc::Put {
+            key: format!("/s/m/{number}{}", "k".repeat(1 << 20)).into(),
+            ..mvcc::Put::default()
+        });
+        site.send(&mvcc::encode_for(&Principal::Root, &Operation::Kv(put)));
+    }
+    site.remove_all("/s/");
+
+    let read = |key: &str| {
+        let query = HistoryQuery {
+            key: Some(key.to_owned()),
+            limit: Some(1),
+            ..HistoryQuery::default()
+        };
+        site.store
+            .read_history(&Principal::Root, &query, false)
+            .may_omit_newer
+    };
+    assert!(read("/s/z"));
+    assert!(!read("/s/a"));
+    assert!(!read("/r"));
+}

@@ -162,7 +162,7 @@ impl<'a> KnownHook<'a> {
 
     /// Returns the index of the last version of the keys that the hook applied, or 0 if there is
     /// none.
-    pub(super) fn applied_index(&self) -> u64 {
+    pub(crate) fn applied_index(&self) -> u64 {
         match (self.registered, self.progress()) {
             (Some((_, participant)), _) => participant.applied_index.unwrap_or(0),
             (None, Some(progress)) => progress.applied,

@@ -3,7 +3,9 @@
 
 use super::hooks::{FleetHooks, KnownHook};
 use crate::fleet::hook_source::Rejection;
-use crate::fleet::rollout::coordinator::history::{ChangeHistory, KeyChange};
+use crate::fleet::rollout::coordinator::history::{
+    ChangeHistory, KeyChange, has_unrecorded_change,
+};
 use crate::fleet::rollout::state::{FleetState, Halt, Rollout};
 use crate::fleet::rollout::{ChangeOutcome, Group, KeyScope, Suspect};
 
@@ -190,7 +192,9 @@ impl<'a> Incident<'a> {
                 keys: vec![key.clone()],
                 ..self.scope
             };
-            if history.has_untracked_change(&part, baseline) {
+            if history.has_untracked_change(&part, baseline)
+                || has_unrecorded_change(state, history, &part, baseline, self.index)
+            {
                 suspects.push(Suspect::UntrackedKey { key: key.clone() });
             }
         }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::followers::{Follower, list_followers};
+use super::followers::{Follower, FollowerSurvey, list_followers};
 use super::rollout_rights::{identify_sender, may_follow, may_use_key};
 use crate::access::Principal;
 use crate::access::ranges::{KeyRange, Permission};
@@ -16,7 +16,7 @@ use crate::fleet::report::{
 use crate::fleet::rollout::coordinator::{
     AnnouncerState, HookReports, ObservedHost, ObservedService, ReportedHook, ReportedHooks,
 };
-use crate::fleet::rollout::state::FollowerName;
+use crate::fleet::rollout::state::{FleetState, FollowerName};
 use crate::fleet::rollout::{Group, to_service_keys};
 use crate::membership::reports::Reports;
 use crate::store::Store;
@@ -31,7 +31,8 @@ pub(super) struct ObservedFleet {
 
 /// Summarizes the hosts' services and hooks for the rollout coordinator. Uses only the host reports
 /// that this member already has.
-pub(super) fn observe_fleet(store: &Store, reports: &Reports) -> ObservedFleet {
+pub(super) fn observe_fleet(store: &Store, state: &FleetState, reports: &Reports) -> ObservedFleet {
+    let mut followers = FollowerSurvey::new(store, state);
     let mut hosts = BTreeMap::new();
     let mut failing_followers = Vec::new();
 
@@ -47,6 +48,7 @@ pub(super) fn observe_fleet(store: &Store, reports: &Reports) -> ObservedFleet {
 
         let host = ObservedHost {
             age: heard.age,
+            followers: followers.observe(&sender, &heard.report),
             stopped_hooks: list_stopped_hooks(&heard.report.items.hooks),
             services: observe_services(store, &sender, &heard.report.items.services),
         };

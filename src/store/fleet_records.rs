@@ -125,6 +125,7 @@ impl FleetRecords {
                     record.absence.is_some()
                         || record.reboot.is_some()
                         || !record.instances.is_empty()
+                        || !record.followers.is_empty()
                 })
                 .map(|(host, _)| host)
                 .collect(),

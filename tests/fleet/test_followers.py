@@ -196,7 +196,7 @@ def test_other_hooks_are_not_waited_for(fleet, worker, processes, settings):
     flag.unlink()
 
 
-def test_a_dead_hook_is_failing_but_a_stopped_one_is_no_follower(fleet, worker, processes):
+def test_a_dead_hook_is_failing_but_a_stopped_one_holds_up_no_ordinary_key(fleet, worker, processes):
     service = Service(fleet.members[0], "v2", "dead")
     balancer = start_balancer(processes, worker, service)
     balancer.kill()

@@ -213,7 +213,9 @@ impl<'a> Settling<'a> {
             .await
             {
                 Ok(Ok(progress)) => {
-                    if progress.lacks_reports {
+                    // The cluster itself limits the wait for an absent follower.
+                    let awaits_absent = progress.pending.iter().any(|follower| follower.is_absent);
+                    if progress.lacks_reports || awaits_absent {
                         self.follower_wait_started.set(Instant::now());
                     }
                     return Some(progress);
@@ -275,6 +277,7 @@ mod tests {
                 host: host.to_string(),
                 hook: String::from("nginx"),
                 is_failing: *host == "failing",
+                is_absent: false,
             });
             let progress = FollowerProgress {
                 pending: pending.collect(),

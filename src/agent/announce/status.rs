@@ -127,7 +127,9 @@ impl<'a> AnnouncerStatus<'a> {
 /// Describes a hook that has yet to apply a change of an announced key, as in "the failing hook
 /// nginx on lb1".
 pub(crate) fn describe_follower(follower: &PendingFollower) -> String {
-    let kind = if follower.is_failing {
+    let kind = if follower.is_absent {
+        "stopped or silent hook"
+    } else if follower.is_failing {
         "failing hook"
     } else {
         "hook"

@@ -1,6 +1,7 @@
 //! Explains why hosts are waiting for their turn, and which commands unblock them.
 
 use super::explain::{SilentHosts, to_line};
+use crate::fleet::rollout::advice::format_command;
 use crate::fleet::rollout::{
     ListedBlocker, ListedHost, ListedRollout, Obstacle, OutCause, Overview,
 };
@@ -39,6 +40,17 @@ pub(crate) fn list_waiting_hooks(rollout: &ListedRollout) -> Vec<Waiters<'_>> {
         }
     }
     groups
+}
+
+/// Describes each follower of a rollout's services that is stopped or silent, with the remedies.
+pub(super) fn describe_absent_followers(rollout: &ListedRollout) -> impl Iterator<Item = String> {
+    rollout.absent_followers.iter().map(|follower| {
+        let release = format_command("rollout release", &[follower.host.as_str()], &[]);
+        to_line(&format!(
+            "{follower} is stopped or silent, so it may send traffic to an instance that restarts; \
+             start it or, if it routes no traffic, run {release}"
+        ))
+    })
 }
 
 pub(crate) fn list_waiting_reboots(overview: &Overview) -> Vec<Waiters<'_>> {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::blockers::list_waiting_hooks;
+use super::blockers::{describe_absent_followers, list_waiting_hooks};
 use super::explain::{SilentHosts, describe, name_phase};
 use super::hooks::{HookLine, format_label, list_unregistered, name_stage};
 use super::targets::WaitTargets;
@@ -50,6 +50,9 @@ impl WaitProgress {
             .iter()
             .filter(|rollout| by_group.contains_key(&rollout.group))
         {
+            for text in describe_absent_followers(rollout) {
+                stuck.insert(format!("{}: {text}", describe(&rollout.group)));
+            }
             for waiters in list_waiting_hooks(rollout) {
                 self.seen.insert((rollout.group.clone(), waiters.reason()));
                 if waiters.is_stuck() {

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::blockers::{list_waiting_hooks, list_waiting_reboots};
+use super::blockers::{describe_absent_followers, list_waiting_hooks, list_waiting_reboots};
 use super::explain::{self, SilentHosts, describe, name_phase, to_line};
 use super::faults::{HostFault, list_host_faults, list_unhealthy_instances};
 use crate::ctl::Exit;
@@ -83,6 +83,7 @@ pub(super) fn list_notes(rollout: &ListedRollout, silent: &SilentHosts) -> Vec<S
         notes.push(waiters.describe(silent));
     }
 
+    notes.extend(describe_absent_followers(rollout));
     notes.extend(explain::describe_files(rollout));
     notes.extend(explain::describe_old_agents(rollout));
     notes

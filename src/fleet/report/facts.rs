@@ -62,7 +62,11 @@ pub(crate) enum StopCause {
 pub(crate) struct PendingFollower {
     pub(crate) host: String,
     pub(crate) hook: String,
+    /// Whether the hook will not confirm the change without a repair.
     pub(crate) is_failing: bool,
+    /// Whether the hook is stopped, or its host is silent.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(crate) is_absent: bool,
 }
 
 /// The watched keys and the progress of a follower.

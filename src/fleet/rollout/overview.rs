@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::state::FollowerName;
 use super::{Cause, Group, ListedBlocker, ListedChange, Obstacle, OutCause, Phase, Suspect, View};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,6 +82,9 @@ pub(crate) struct ListedRollout {
     /// The union of the keys that the participating hooks watch.
     #[serde(default)]
     pub(crate) keys: Vec<String>,
+    /// The followers of the affected services that are stopped or silent.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) absent_followers: Vec<FollowerName>,
     /// A number that grows each time the hosts are asked to reread their hook files and keys, for
     /// example by `etcdctl rollout wait`. Each host acknowledges it in `ListedHost::confirmed`.
     #[serde(default)]

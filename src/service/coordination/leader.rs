@@ -257,7 +257,7 @@ impl LeaderCoordinator {
         state: &FleetState,
         request: Option<&FleetRequest>,
     ) -> Result<Decision, rollout::Refusal> {
-        let fleet = observe_fleet(store, &self.reports);
+        let fleet = observe_fleet(store, state, &self.reports);
         let observed = Observations {
             now: self.started.elapsed(),
             unix_time: unix_time(),

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use crate::access::ranges::KeyRange;
+use crate::api::Api;
 use crate::cluster::ClusterVersion;
 use crate::fleet::rollout::coordinator::{Announcement, Queue};
 use crate::fleet::rollout::legacy::{Records, TurnQueue};
@@ -120,16 +121,26 @@ impl Store {
     /// Returns whether a key, given without its leading slash, has a TTL or a lease in either keyspace.
     pub(crate) fn is_announced(&self, key: &str) -> bool {
         let absolute = format!("/{key}");
-        let path = Path::parse(&absolute).ok();
-        let node = path.as_ref().and_then(|path| self.tree.get(path));
-        if node.is_some_and(|node| !node.is_directory() && node.deadline.is_some()) {
-            return true;
-        }
+        [(Api::V2, &*absolute), (Api::V3, &*absolute), (Api::V3, key)]
+            .into_iter()
+            .any(|(api, key)| self.find_announcement_index(api, key).is_some())
+    }
 
-        [absolute, key.to_owned()].into_iter().any(|key| {
-            let range = KeyRange::single(key.into());
-            self.keyspace().list_leased(&range, 1).next().is_some()
-        })
+    /// Returns the index or revision at which `key` was created, if it has a TTL or a lease.
+    pub(crate) fn find_announcement_index(&self, api: Api, key: &str) -> Option<u64> {
+        match api {
+            Api::V2 => {
+                let path = Path::parse(key).ok()?;
+                let node = self.tree.get(&path)?;
+                let is_announcement = !node.is_directory() && node.deadline.is_some();
+                is_announcement.then_some(node.created)
+            }
+            Api::V3 => {
+                let range = KeyRange::single(key.to_owned().into());
+                let version = self.keyspace().list_leased(&range, 1).next()?;
+                Some(version.create_revision.unsigned_abs())
+            }
+        }
     }
 
     /// Stores a decision of the rollout coordinator. `term` is the Raft term of the decision's log

@@ -25,10 +25,15 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
             Item::new(name, condition.name(), condition.level().max(level_min))
         };
 
+        let follower = if hook.is_removed(name) {
+            None
+        } else {
+            hook.to_follower(now())
+        };
         let item = Item {
             index: hook.index,
             source: hook.source.clone(),
-            follower: hook.to_follower(now()),
+            follower,
             progress: hook.to_progress(name, now()),
             failure: hook.failure.clone(),
             notices: hook.notices.clone(),

@@ -192,7 +192,10 @@ fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) 
     };
     let has_records = state.hooks_of(host).next().is_some()
         || state.hosts.get(host).is_some_and(|record| {
-            !record.instances.is_empty() || record.absence.is_some() || record.reboot.is_some()
+            !record.instances.is_empty()
+                || !record.followers.is_empty()
+                || record.absence.is_some()
+                || record.reboot.is_some()
         });
 
     let is_silent = is_silent && has_records;

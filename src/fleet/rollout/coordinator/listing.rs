@@ -160,6 +160,7 @@ impl Queue<'_> {
                 .chain(further_keys)
                 .cloned()
                 .collect(),
+            absent_followers: self.list_absent_followers(rollout),
             probe: rollout.probe,
             paused_at: rollout.pause.map(|pause| pause.time),
             last_change: last_change.map(|(&id, record)| ListedChange {

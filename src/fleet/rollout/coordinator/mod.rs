@@ -4,8 +4,8 @@
 //! The leader calls [`Coordinator::decide`] for each request and on a timer. A decision has three
 //! stages, whose modules are named in parentheses:
 //!
-//! 1. Record what the hosts report about their services (`health`, `redundancy`, `roles`, `watch`),
-//!    and note new key changes (`history`).
+//! 1. Record what the hosts report about their services (`health`, `redundancy`, `roles`, `watch`)
+//!    and their load balancers (`followers`), and note new key changes (`history`).
 //! 2. Execute the request. It is a hook's turn request or result (`steps`, `failures`, `halts`), a
 //!    drain (`drains`) or an operator's command (`operator`, `pauses`).
 //! 3. Record which rollouts have finished and which hosts are back in service (`completion`), and
@@ -18,6 +18,7 @@ mod changes;
 mod completion;
 mod drains;
 mod failures;
+mod followers;
 mod halts;
 mod health;
 mod history;
@@ -38,18 +39,20 @@ mod watch;
 use std::time::Duration;
 
 pub(crate) use self::changes::{FleetHooks, list_halt_suspects};
+pub(crate) use self::followers::FOLLOWER_GRACE;
 pub(crate) use self::history::{ChangeHistory, KeyChange, UndoObjection, ValueChange};
 pub(crate) use self::hook_reports::{HookReports, ReportedHook, ReportedHooks};
 use self::observations::Evidence;
 pub(crate) use self::observations::{
-    Announcement, AnnouncerState, Observations, ObservedHost, ObservedService, SILENCE,
+    Announcement, AnnouncerState, Observations, ObservedFollower, ObservedHost, ObservedService,
+    SILENCE,
 };
 use self::queue::Answer;
 pub(crate) use self::queue::Queue;
 pub(crate) use self::repetition::confirm_repetition;
 use self::steps::Step;
 use self::timers::Timers;
-use super::state::{FleetState, Health, Redundancy, RolloutState};
+use super::state::{FleetState, FollowerPresence, Health, Redundancy, RolloutState};
 use super::{Cause, Change, FleetRequest, Refusal, Response, StepOrigin};
 
 /// The longest expected gap between two runs of the coordinator, which runs periodically even when
@@ -106,8 +109,11 @@ impl Coordinator {
         if let Some(FleetRequest::Change(change)) = request {
             health::learn_from_request(&mut state, &evidence, change);
         }
+        let is_new_leader = !self.has_fresh_reports || self.started == observed.now;
+        followers::note_withdrawals(&mut state, &evidence, is_new_leader);
         if self.has_fresh_reports {
             health::observe(&mut state, &evidence, &mut self.timers);
+            followers::observe(&mut state, &evidence, &mut self.timers);
             redundancy::observe(&mut state, &evidence, &mut self.timers);
             roles::observe(&mut state, &evidence, &mut self.timers);
             watch::observe(&mut state, &evidence, &mut self.timers);
@@ -197,7 +203,11 @@ impl Coordinator {
                     .instances
                     .values()
                     .filter_map(|instance| instance.failing_follower.as_ref());
-                is_expected && is_missing(name)
+                let has_running_follower = host
+                    .followers
+                    .values()
+                    .any(|follower| follower.presence == FollowerPresence::Running);
+                (is_expected || has_running_follower) && is_missing(name)
                     || failing_followers.any(|follower| is_missing(&follower.host))
             });
             self.has_fresh_reports = !lacks_report || now >= self.started + SILENCE;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::history::ChangeHistory;
 use super::hook_reports::HookReports;
-use crate::fleet::rollout::state::FollowerName;
+use crate::fleet::rollout::state::{FollowerName, FollowerRecord};
 
 /// The time without a report after which a host is considered unreachable ("silent").
 pub(crate) const SILENCE: Duration = Duration::from_secs(10);
@@ -51,6 +51,16 @@ pub(crate) struct ObservedHost {
     /// The host's service announcers, one per announced key.
     pub(crate) services: Vec<ObservedService>,
     pub(crate) stopped_hooks: Vec<String>,
+    /// The host's followers, by the names of their hooks. A remembered follower is missing here only
+    /// if the report shows that it no longer follows any service.
+    pub(crate) followers: BTreeMap<String, ObservedFollower>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) enum ObservedFollower {
+    /// The hook runs. The record lists the current announcements that it has confirmed.
+    Running(FollowerRecord),
+    Away,
 }
 
 /// The status of a service announcer, as its host reports it.

@@ -8,7 +8,7 @@ use super::observations::Evidence;
 use super::queue::{Answer, Queue};
 use super::steps::unregister;
 use crate::fleet::rollout::state::{
-    FleetState, Health, Participant, ParticipantState, Priority, Redundancy,
+    FleetState, FollowerPresence, Health, Participant, ParticipantState, Priority, Redundancy,
 };
 use crate::fleet::rollout::{Cause, Group, Phase, Refusal};
 
@@ -38,6 +38,7 @@ pub(super) fn resume(state: &mut FleetState, group: &Group, seen: u64) -> Result
 /// - Revokes the host's turn in the rollout given by `only`, or in all rollouts if that is `None`.
 /// - Cancels the host's queued reboot.
 /// - Stops waiting for the host and its missing service instances to come back.
+/// - Forgets its followers that are stopped or silent.
 ///
 /// `seen` is the revision of the rollout records that the operator last read. A turn that was
 /// granted after `seen` is not revoked.
@@ -60,6 +61,9 @@ pub(super) fn release(state: &mut FleetState, host: &str, only: Option<&Group>, 
 
     state.update_host(host, |record| {
         record.reboot = None;
+        record
+            .followers
+            .retain(|_, follower| follower.presence == FollowerPresence::Running);
         if let Some(absence) = &mut record.absence {
             if absence.revision > seen {
                 return;

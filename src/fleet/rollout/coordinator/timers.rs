@@ -13,6 +13,8 @@ pub(super) enum Timer {
     Migrating,
     /// A host has stopped reporting.
     Silent(String),
+    /// A follower is stopped or silent. The second field is the name of its hook.
+    FollowerAway(String, String),
     /// An instance's key exists, but its announcer is missing from the host reports.
     Unreported(String, String),
     /// An instance was stopped deliberately. The coordinator stops tracking the instance if this

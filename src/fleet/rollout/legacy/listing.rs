@@ -141,6 +141,7 @@ fn list_rollout((group, rollout): (&Group, &Rollout)) -> ListedRollout {
         hosts: hosts.collect(),
         keys: [&group.key].into_iter().chain(more).cloned().collect(),
         probe: rollout.probe,
+        absent_followers: Vec::new(),
         paused_at: None,
         last_change: None,
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::{FollowerName, FollowerRecord};
 use crate::fleet::rollout::Cause;
 
 /// A host's replicated state outside of rollouts, such as its drains and its queued reboot.
@@ -18,6 +19,9 @@ pub(crate) struct HostRecord {
     /// The host's service instances, indexed by their announced keys. Both v2 and v3 keys are
     /// stored without a leading slash.
     pub(crate) instances: BTreeMap<String, ServiceInstance>,
+    /// The host's followers, by the names of their hooks.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) followers: BTreeMap<String, FollowerRecord>,
     /// Whether the host has stopped reporting.
     pub(crate) is_silent: bool,
 }
@@ -90,13 +94,6 @@ pub(crate) struct ServiceInstance {
     /// Whether the instance is known only from an unauthenticated request, which could be forged.
     /// Such an instance affects only the rollouts that its host takes part in.
     pub(crate) is_unproven: bool,
-}
-
-/// The identity of a hook that watches service announcements, such as a load balancer's hook.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FollowerName {
-    pub(crate) host: String,
-    pub(crate) hook: String,
 }
 
 /// The health of an instance, as the leader last observed it.

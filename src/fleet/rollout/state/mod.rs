@@ -5,6 +5,7 @@
 //! needs a new cluster version, because members of an earlier release could not read it.
 
 mod change;
+mod follower;
 mod halt;
 mod host;
 mod participant;
@@ -15,9 +16,10 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::change::{ChangeRecord, CoveredHooks, Replacement, Trial};
+pub(crate) use self::follower::{FollowerName, FollowerPresence, FollowerRecord};
 pub(crate) use self::halt::{Halt, HaltKind};
 pub(crate) use self::host::{
-    Absence, FollowerName, Health, HostRecord, QueuedReboot, Redundancy, ServiceInstance, Ticket,
+    Absence, Health, HostRecord, QueuedReboot, Redundancy, ServiceInstance, Ticket,
 };
 pub(crate) use self::participant::{
     Availability, Failure, HookSettings, Participant, ParticipantState, Priority, SetAside, Turn,

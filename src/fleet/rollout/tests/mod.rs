@@ -1,6 +1,7 @@
 //! The rules, case by case. A case runs against every cluster version that it applies to.
 
 mod blame;
+mod followers;
 mod halts;
 mod health;
 pub(crate) mod key_log;

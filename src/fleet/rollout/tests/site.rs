@@ -147,7 +147,7 @@ impl Site {
             ObservedHost {
                 age: Duration::ZERO,
                 services: vec![service],
-                stopped_hooks: Vec::new(),
+                ..ObservedHost::default()
             },
         );
         self.wait(1);

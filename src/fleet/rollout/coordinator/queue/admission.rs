@@ -8,7 +8,9 @@ use super::disruption::{Disruption, DisruptionKind, WaiterId};
 use super::{OVERTAKEN_MAX, Queue};
 use crate::fleet::rollout::advice::format_host_command;
 use crate::fleet::rollout::coordinator::observations::Evidence;
-use crate::fleet::rollout::state::{FleetState, Health, Participant, Priority, Ticket};
+use crate::fleet::rollout::state::{
+    FleetState, FollowerPresence, Health, Participant, Priority, Ticket,
+};
 use crate::fleet::rollout::{Group, ListedBlocker, Obstacle, OutCause, Verdict};
 
 pub(crate) struct Answer {
@@ -145,7 +147,7 @@ impl<'a> Queue<'a> {
     /// Decides whether an operator may drain `host` now. Unless it is forced, the drain must wait
     /// in two cases:
     ///
-    /// - A load balancer's hook is failing, so traffic could keep going to `host`.
+    /// - A load balancer's hook is failing or away, so traffic could keep going to `host`.
     /// - `host` has the last healthy instance of a service, and another instance will soon be back.
     pub(crate) fn check_drain(&self, host: &'a str, is_forced: bool) -> Answer {
         let planned = Disruption::of_host(host, DisruptionKind::Drained);
@@ -160,12 +162,17 @@ impl<'a> Queue<'a> {
             ..Answer::accepted()
         };
 
-        let blocker = self.safety.check_followers(&planned).or_else(|| {
+        let blocker = self.safety.check_followers(&planned, &others).or_else(|| {
             self.safety
                 .list_last_instances(&planned, &others)
                 .max_by_key(|blocker| self.delays_drain(host, blocker))
         });
         let Some(blocker) = blocker else {
+            // An overdue follower no longer delays the drain, but deserves a warning.
+            let overdue = self
+                .safety
+                .find_absent_follower(&planned, FollowerPresence::Overdue);
+            answer.blocker = overdue.map(|blocker| self.explain_blocker((host, None), &blocker));
             return answer;
         };
         if self.state.is_silent(host) {

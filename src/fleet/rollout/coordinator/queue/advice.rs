@@ -28,7 +28,10 @@ impl Queue<'_> {
             let blocker = self
                 .safety
                 .check_instances(&waiter.planned, &self.disruptions)
-                .or_else(|| self.safety.check_followers(&waiter.planned))
+                .or_else(|| {
+                    self.safety
+                        .check_followers(&waiter.planned, &self.disruptions)
+                })
                 .or_else(|| self.verdicts.get(&waiter.id())?.clone())?;
             Some(self.explain_blocker(waiter.id(), &blocker))
                 .filter(|explanation| explanation.consequence.is_some())
@@ -127,6 +130,13 @@ impl Queue<'_> {
     fn is_stuck(&self, blocker: &Blocker, group: Option<&Group>) -> bool {
         match blocker {
             Blocker::FailingFollower { .. } | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,
+            Blocker::LastListed { returning, .. } => returning.as_ref().is_none_or(|host| {
+                let is_settling = self
+                    .state
+                    .instances_of(host)
+                    .any(|(_, instance)| instance.health == Health::Settling);
+                !is_settling && !self.is_progressing(host)
+            }),
 
             // The waiting host has the last healthy instance of a service. It is waiting for the
             // instance on `host` to become available.
@@ -169,6 +179,7 @@ impl Queue<'_> {
             }
 
             Blocker::Obstacle(_)
+            | Blocker::AbsentFollower { .. }
             | Blocker::UnknownRedundancy { .. }
             | Blocker::SetAside(_)
             | Blocker::NewLeader
@@ -225,10 +236,18 @@ fn describe_consequence(blocker: &Blocker) -> Option<String> {
         Blocker::LastInstance { service, .. } => {
             Some(format!("takes down the last healthy instance of {service}"))
         }
-        Blocker::FailingFollower { follower, key } => Some(format!(
-            "fails the requests that {} sends to /{key}",
+        Blocker::LastListed {
+            follower, service, ..
+        } => Some(format!(
+            "may leave {} without a working instance of {service}",
             follower.host
         )),
+        Blocker::FailingFollower { follower, key } | Blocker::AbsentFollower { follower, key } => {
+            Some(format!(
+                "fails the requests that {} sends to /{key}",
+                follower.host
+            ))
+        }
         Blocker::LostService { host, .. } => {
             Some(format!("spreads a change that may have broken {host}"))
         }

@@ -40,6 +40,18 @@ pub(super) enum Blocker {
         follower: FollowerName,
         key: String,
     },
+    /// A follower of the instance `key` is stopped or silent, and may soon be back.
+    AbsentFollower {
+        follower: FollowerName,
+        key: String,
+    },
+    /// No other healthy instance of `service` is on the list of a stopped or silent follower.
+    LastListed {
+        follower: FollowerName,
+        service: String,
+        /// A host whose instance is on the list, and is on its way back.
+        returning: Option<String>,
+    },
     /// The waiting host has already failed to apply this change, and the rollout continues without
     /// that host.
     SetAside(SetAside),
@@ -55,8 +67,14 @@ impl Blocker {
             Self::Obstacle(obstacle) => obstacle.host(),
             Self::LastInstance { host, .. }
             | Self::Canary { host }
+            | Self::LastListed {
+                returning: Some(host),
+                ..
+            }
             | Self::LostService { host, .. } => Some(host),
-            Self::FailingFollower { follower, .. } => Some(&follower.host),
+            Self::FailingFollower { follower, .. }
+            | Self::AbsentFollower { follower, .. }
+            | Self::LastListed { follower, .. } => Some(&follower.host),
             Self::UnknownRedundancy { .. } | Self::SetAside(_) | Self::NewLeader | Self::Paused => {
                 None
             }
@@ -81,6 +99,8 @@ impl Blocker {
             Self::Canary { .. } => "canary",
             Self::LostService { .. } => "lost-service",
             Self::FailingFollower { .. } => "failing-follower",
+            Self::AbsentFollower { .. } => "absent-follower",
+            Self::LastListed { .. } => "last-listed-instance",
             Self::SetAside(_) => ListedBlocker::SET_ASIDE,
             Self::NewLeader => ListedBlocker::NEW_LEADER,
             Self::Paused => ListedBlocker::PAUSED,
@@ -156,9 +176,19 @@ impl fmt::Display for Blocker {
 
             Self::FailingFollower { follower, key } => write!(
                 f,
-                "the hook {} on {} is failing, and would keep sending traffic to /{key}",
-                follower.hook, follower.host
+                "{follower} is failing, and would keep sending traffic to /{key}"
             ),
+            Self::AbsentFollower { follower, key } => write!(
+                f,
+                "{follower} is stopped or silent, and would keep sending traffic to /{key}"
+            ),
+            Self::LastListed {
+                follower, service, ..
+            } => write!(
+                f,
+                "{follower} is stopped or silent, and has confirmed no other healthy instance of {service}"
+            ),
+
             Self::SetAside(cause) => write!(
                 f,
                 "this host is set aside, because {}",

@@ -5,6 +5,7 @@
 //!
 //! - `disruption` lists what may be keeping services down.
 //! - `safety` decides whether a request may begin despite those disruptions.
+//! - `followers` blocks a withdrawal that a load balancer's hook cannot apply.
 //! - `losses` blocks a change while a service is down on a host that has applied the change.
 //! - `admission` updates the queue when a request is granted.
 //! - `blocker` and `advice` explain why a request waits.
@@ -18,6 +19,7 @@ mod admission;
 mod advice;
 mod blocker;
 mod disruption;
+mod followers;
 mod losses;
 mod safety;
 
@@ -32,7 +34,9 @@ use self::disruption::{
 };
 use self::safety::Safety;
 use crate::fleet::rollout::instances::ServicePattern;
-use crate::fleet::rollout::state::{Availability, FleetState, Participant, Priority};
+use crate::fleet::rollout::state::{
+    Availability, FleetState, FollowerName, Participant, Priority, Rollout,
+};
 use crate::fleet::rollout::{
     Cause, Group, ListAnnounced, Obstacle, OutCause, QueuePlace, QueueStatus, TurnTerms,
 };
@@ -136,6 +140,18 @@ impl<'a> Queue<'a> {
             .iter()
             .filter(|disruption| disruption.kind != DisruptionKind::Drained)
             .map(|disruption| (disruption.host, disruption.cause()))
+    }
+
+    /// Lists the stopped or silent followers of the instances that `rollout` affects.
+    pub(super) fn list_absent_followers(&self, rollout: &Rollout) -> Vec<FollowerName> {
+        let absent = self.safety.absent_followers().iter();
+        let concerned = absent.filter(|(_, follower)| {
+            rollout.participants.iter().any(|(host, participant)| {
+                let mut affected = self.state.affected_instances(host, &participant.hook);
+                affected.any(|(key, _)| follower.follows(key))
+            })
+        });
+        concerned.map(|(name, _)| name.clone()).collect()
     }
 
     fn find_terms(&self, host: &str, group: Option<&Group>) -> Option<TurnTerms> {

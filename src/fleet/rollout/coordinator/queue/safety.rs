@@ -9,7 +9,8 @@ use crate::fleet::rollout::coordinator::redundancy::{Member, Services, group_by_
 use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{
-    FleetState, Health, Participant, Redundancy, Rollout, ServiceInstance, Watch,
+    FleetState, FollowerName, FollowerRecord, Health, Participant, Redundancy, Rollout,
+    ServiceInstance, Watch,
 };
 use crate::fleet::rollout::{Cause, Group, ListAnnounced, Obstacle, Phase};
 
@@ -23,6 +24,7 @@ pub(super) struct Safety<'a> {
     services: OnceCell<Services<'a>>,
     /// The instances in `services`, indexed by their announced keys. Several hosts may share a key.
     owners: OnceCell<BTreeMap<&'a str, Vec<Member<'a>>>>,
+    absent_followers: OnceCell<Vec<(FollowerName, &'a FollowerRecord)>>,
     /// The cached result of checking each rollout for service failures. The value is `Some` if a
     /// service is down, or may be down, on a host that already applied the change.
     pub(super) losses: RefCell<BTreeMap<&'a Group, Option<Blocker>>>,
@@ -36,6 +38,7 @@ impl<'a> Safety<'a> {
             listings: RefCell::default(),
             services: OnceCell::new(),
             owners: OnceCell::new(),
+            absent_followers: OnceCell::new(),
             losses: RefCell::default(),
         }
     }
@@ -121,7 +124,7 @@ impl<'a> Safety<'a> {
 
         self.check_updated_hosts(waiter)
             .or_else(|| self.check_instances(planned, &others))
-            .or_else(|| self.check_followers(planned))
+            .or_else(|| self.check_followers(planned, &others))
             .or_else(|| self.check_redundancy(waiter))
     }
 
@@ -340,42 +343,6 @@ impl<'a> Safety<'a> {
             })
     }
 
-    /// Returns a blocker if the `planned` turn, drain or reboot would take down an instance whose
-    /// key is watched by a failing hook. A load balancer with a failing hook would keep sending
-    /// traffic to that instance.
-    pub(super) fn check_followers(&self, planned: &Disruption<'a>) -> Option<Blocker> {
-        if !Rule::FollowersConfirm.applies() {
-            return None;
-        }
-
-        // Also check the instances that this turn has already withdrawn. A load balancer keeps
-        // sending them traffic if its hook failed to apply the withdrawal.
-        let is_in_turn = planned
-            .hook
-            .is_some_and(|hook| hook.participant.has_turn() && !hook.participant.is_broken());
-        // To avoid a deadlock, skip an instance that has no healthy substitute. The load balancer's
-        // hook could be failing because it has no backends left. It would then recover only after
-        // this turn brings the instance back.
-        let withdrawn = self
-            .state
-            .instances_of(planned.host)
-            .filter(|(key, instance)| {
-                is_in_turn
-                    && instance.health == Health::Withdrawn
-                    && planned.affects(key, instance)
-                    && self.find_substitute(planned, key, &[]).is_some()
-            });
-
-        self.list_at_risk(planned)
-            .chain(withdrawn)
-            .find_map(|(key, instance)| {
-                Some(Blocker::FailingFollower {
-                    follower: instance.failing_follower.clone()?,
-                    key: key.clone(),
-                })
-            })
-    }
-
     /// Returns a blocker if `waiter` would disrupt a service whose redundancy is still unknown. If
     /// the change broke such a service, the failure could be mistaken for a normal failover.
     fn check_redundancy(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
@@ -427,6 +394,17 @@ impl<'a> Safety<'a> {
         key: &'a str,
         others: &[Disruption<'a>],
     ) -> Option<String> {
+        self.find_substitute_among(planned, key, others, |_| true)
+    }
+
+    /// Returns a substitute for the instance `key`, from the keys that `is_eligible` accepts.
+    pub(super) fn find_substitute_among(
+        &self,
+        planned: &Disruption<'a>,
+        key: &'a str,
+        others: &[Disruption<'a>],
+        is_eligible: impl Fn(&str) -> bool,
+    ) -> Option<String> {
         let service = ServicePattern::of(key, planned.host)?;
         let is_usable = |peer: Member<'a>| {
             peer.instance.health == Health::Healthy
@@ -448,6 +426,7 @@ impl<'a> Safety<'a> {
                 .instance(planned.host, other)
                 .is_some_and(|own| planned.affects(other, own) || own.health != Health::Healthy);
             service.has_instance(other)
+                && is_eligible(other)
                 && !goes_down_too
                 && !self.precedes_first_report(other, planned)
                 && self
@@ -549,7 +528,7 @@ impl<'a> Safety<'a> {
     /// Skips instances that were reported without authentication, so that a forged report cannot
     /// delay unrelated rollouts. Such an instance is still listed if `planned` is a turn in a
     /// rollout that includes the instance's host.
-    fn list_peers(
+    pub(super) fn list_peers(
         &self,
         planned: &Disruption<'a>,
         service: ServicePattern<'a>,
@@ -572,6 +551,11 @@ impl<'a> Safety<'a> {
             owners
         });
         owners.get(key).map_or(&[], Vec::as_slice)
+    }
+
+    pub(super) fn absent_followers(&self) -> &[(FollowerName, &'a FollowerRecord)] {
+        self.absent_followers
+            .get_or_init(|| self.state.list_absent_followers())
     }
 
     fn services(&self) -> &Services<'a> {

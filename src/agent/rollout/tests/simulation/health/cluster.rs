@@ -150,6 +150,7 @@ impl World {
                 age: Duration::ZERO,
                 services,
                 stopped_hooks,
+                ..ObservedHost::default()
             },
         );
         self.cluster.next_tick = 0;

@@ -1,18 +1,26 @@
 //! Tracks the followers of a service announcement: the state hooks, such as a load balancer's, that watch its key.
 
+mod presence;
+
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout, timeout_at};
 
+pub(super) use self::presence::FollowerSurvey;
+use self::presence::{is_away, is_running};
 use super::rollout_rights::{identify_sender, may_follow, may_use_key};
 use super::{Service, ServiceError};
 use crate::access::Principal;
 use crate::access::ranges::Permission;
 use crate::api::Api;
+use crate::fleet::report::table::{HeardReport, SILENCE};
 use crate::fleet::report::{
     FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower, Report, UP_TO_DATE,
 };
-use crate::fleet::rollout::state::FollowerName;
+use crate::fleet::rollout::coordinator::FOLLOWER_GRACE;
+use crate::fleet::rollout::state::{FollowerName, FollowerPresence};
+use crate::fleet::rollout::to_service_keys;
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
@@ -33,6 +41,7 @@ pub(super) struct Follower {
     facts: FollowerFacts,
     /// Whether the hook reports that it is up to date with the keys that it may read.
     is_idle: bool,
+    is_running: bool,
     /// The identity of the host that reported the hook.
     sender: Principal,
 }
@@ -96,8 +105,9 @@ fn find_progress(
     let mut lacks_reports = reports.may_lack_hosts(store);
     let mut pending = Vec::new();
 
-    for heard in reports.list_heard() {
-        let Some(sender) = identify_sender(store, &heard) else {
+    let heard_reports = reports.list_heard();
+    for heard in &heard_reports {
+        let Some(sender) = identify_sender(store, heard) else {
             continue;
         };
         let mut behind = list_followers(store, &sender, &heard.report, is_behind);
@@ -110,8 +120,12 @@ fn find_progress(
             behind.retain(|follower| !follower.is_idle);
         }
 
-        // Do not wait for the hooks of a host that has stopped reporting.
-        if heard.is_silent() {
+        // The records say how long to wait for a silent host. Below cluster version 6 there are no
+        // records of followers, so the age of the report decides.
+        let is_awaited_by_age = !store.has_coordinator()
+            && heard.age < SILENCE + FOLLOWER_GRACE
+            && store.records().own(&heard.report.name).drains.is_empty();
+        if heard.is_silent() && !is_awaited_by_age {
             // The host might be alive, if this member was recently down and missed its heartbeats.
             // In that case, mark the result as incomplete.
             lacks_reports |= !behind.is_empty() && !reports.can_judge_silence();
@@ -122,7 +136,16 @@ fn find_progress(
             host: follower.name.host,
             hook: follower.name.hook,
             is_failing: follower.facts.is_failing,
+            is_absent: heard.is_silent(),
         }));
+    }
+
+    for absent in list_absent(store, &heard_reports, query, index) {
+        let is_same =
+            |other: &PendingFollower| other.host == absent.host && other.hook == absent.hook;
+        if !pending.iter().any(is_same) {
+            pending.push(absent);
+        }
     }
 
     // Sort the failing hooks first. If the list is too long, cut out its middle, so that it keeps
@@ -136,6 +159,60 @@ fn find_progress(
         pending,
         lacks_reports,
     }
+}
+
+/// Lists the remembered followers of `query.key` that are stopped or silent, and still hold up its
+/// change at `index`.
+fn list_absent(
+    store: &Store,
+    heard_reports: &[HeardReport],
+    query: &FollowerQuery,
+    index: u64,
+) -> Vec<PendingFollower> {
+    let Some(table) = store.records().table() else {
+        return Vec::new();
+    };
+    let state = table.state();
+    let key = to_service_keys(&[std::slice::from_ref(&query.key)]).concat();
+    let by_host = BTreeMap::from_iter(
+        heard_reports
+            .iter()
+            .map(|heard| (&heard.report.name, heard)),
+    );
+
+    let mut absent = Vec::new();
+    for (name, follower) in state.list_followers() {
+        // Judge by the report, because the leader may not have recorded the absence yet.
+        let is_missed = |heard: &&HeardReport| {
+            let has_confirmed = heard.report.items.hooks.iter().any(|hook| {
+                hook.name == name.hook
+                    && hook
+                        .follower
+                        .as_ref()
+                        .is_some_and(|facts| facts.applied >= index)
+            });
+            !has_confirmed && (heard.is_silent() || is_away(&heard.report, &name.hook, follower))
+        };
+        if !follower.scope.watches(query.api, &query.key)
+            || !by_host.get(&name.host).is_none_or(is_missed)
+        {
+            continue;
+        }
+
+        // A drain or a reboot may have begun before the follower went away. Report the follower as
+        // failing if it depends on this instance, so that the instance stays up.
+        let is_overdue = follower.presence == FollowerPresence::Overdue;
+        let list_announced = |directory: &str| store.list_announced(directory);
+        if !is_overdue || state.is_last_listed(follower, &key, &list_announced) {
+            absent.push(PendingFollower {
+                host: name.host,
+                hook: name.hook,
+                is_failing: is_overdue,
+                is_absent: true,
+            });
+        }
+    }
+    absent
 }
 
 /// Lists the hooks in `report` that announcers must wait for, such as a load balancer's hook.
@@ -169,6 +246,7 @@ pub(super) fn list_followers(
             },
             facts: facts.clone(),
             is_idle: hook.state.ends_with(UP_TO_DATE),
+            is_running: is_running(hook),
             sender: sender.clone(),
         });
     }

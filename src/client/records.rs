@@ -8,7 +8,9 @@ use serde_json::Value;
 
 use super::{Answer, Client, Error, Fault, Request};
 use crate::cluster::Address;
-use crate::fleet::report::inputs::{RENDERING_HOOKS_PATH, RenderingHook};
+use crate::fleet::report::inputs::{
+    RENDERING_HOOKS_PATH, RenderingHook, UNCHECKED_HOOKS_PATH, UncheckedHook,
+};
 use crate::fleet::report::{TEMPLATES_PATH, TemplateUse};
 use crate::fleet::rollout::{
     self, Cause, ChangeProgress, DrainCommand, Group, HostDrains, HostStep, OperatorCommand,
@@ -105,6 +107,14 @@ impl Client {
     /// Fetches the hooks that render readable keys; none from a server that does not know them.
     pub(crate) async fn fetch_rendering_hooks(&self) -> Result<Vec<RenderingHook>, RecordError> {
         match parse(&self.send(&Request::page(RENDERING_HOOKS_PATH)).await?) {
+            Err(error) if error.is_unsupported() => Ok(Vec::new()),
+            result => result,
+        }
+    }
+
+    /// Fetches the hooks whose settings did not fit into a report; none from a server that does not know them.
+    pub(crate) async fn fetch_unchecked_hooks(&self) -> Result<Vec<UncheckedHook>, RecordError> {
+        match parse(&self.send(&Request::page(UNCHECKED_HOOKS_PATH)).await?) {
             Err(error) if error.is_unsupported() => Ok(Vec::new()),
             result => result,
         }
@@ -286,7 +296,7 @@ impl Client {
         self.poll_turn(group, known, "").await
     }
 
-    /// Does the same as [`Client::watch_turn`], but waits for up to 10 minutes while repeating the last step would be in vain.
+    /// Does the same as [`Client::watch_turn`], but waits for 10 minutes or more while repeating the last step would be in vain.
     pub(crate) async fn watch_idle_turn(
         &self,
         group: &Group,

@@ -13,7 +13,10 @@ use tokio::time::{timeout, timeout_at};
 use super::daemon::SOCKET_VARIABLE;
 use super::{Client, LocalDaemon, random_key};
 use crate::cluster::Address;
-use crate::fleet::report::{Items, OWN_REPORT_PATH, Push, Report, STATUS_PATH, to_json};
+use crate::fleet::report::{
+    Items, LEGACY_ITEMS_BYTES_MAX, OWN_REPORT_PATH, Push, Report, STATUS_PATH, WITHOUT_HOOKS,
+    to_json,
+};
 use crate::net::http::Connection;
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, ProxyRule};
@@ -49,6 +52,10 @@ impl Publisher {
 
     /// Replaces the items of this process.
     pub(crate) fn set(&self, mut items: Items) {
+        if self.status.borrow().0 == items {
+            return;
+        }
+
         items.bound();
         self.status.send_if_modified(|(current, _)| {
             let has_changed = *current != items;
@@ -78,8 +85,8 @@ async fn publish(client: Arc<Client>, source: String, mut changes: watch::Receiv
         let (items, ttl) = changes.borrow_and_update().clone();
         let source = source.clone();
         if let Some(socket) = &socket {
-            let json = to_json(&Push { source, ttl, items }).into();
-            let pushing = push_again(connection.take(), socket, json);
+            let push = Push { source, ttl, items };
+            let pushing = push_again(connection.take(), socket, &push);
             connection = timeout(INTERVAL, pushing).await.ok().flatten();
         }
         is_open = ttl > 0
@@ -91,14 +98,35 @@ async fn publish(client: Arc<Client>, source: String, mut changes: watch::Receiv
 }
 
 /// Pushes a status on the connection of the last push or, if that fails, on a new one. Returns the connection for the next.
-async fn push_again(last: Option<Connection>, socket: &Address, json: Bytes) -> Option<Connection> {
+async fn push_again(last: Option<Connection>, socket: &Address, push: &Push) -> Option<Connection> {
+    let json = Bytes::from(to_json(push));
     if let Some(connection) = last
         && let Some(connection) = push_on(connection, json.clone()).await
     {
         return Some(connection);
     }
 
-    push_on(connect(socket).await.ok()?, json).await
+    if let Some(connection) = push_on(connect(socket).await.ok()?, json).await {
+        return Some(connection);
+    }
+
+    let smaller = encode_for_older_daemon(push)?;
+    push_on(connect(socket).await.ok()?, smaller.into()).await
+}
+
+/// Cuts a status to the size that a daemon before 0.5.0 keeps. Returns `None` if it fits as it is.
+fn encode_for_older_daemon(push: &Push) -> Option<Vec<u8>> {
+    let mut items = push.items.clone();
+    items.shrink_to(LEGACY_ITEMS_BYTES_MAX);
+    if items == push.items {
+        return None;
+    }
+
+    Some(to_json(&Push {
+        source: push.source.clone(),
+        ttl: push.ttl,
+        items,
+    }))
 }
 
 async fn connect(socket: &Address) -> io::Result<Connection> {
@@ -141,14 +169,29 @@ pub(crate) async fn push(endpoints: &[Address], push: &Push) -> io::Result<()> {
     let socket = LocalDaemon::find(endpoints).socket();
     let socket = socket.ok_or_else(unknown_socket)?;
     let response = send(&socket, Method::PUT, STATUS_PATH, to_json(push)).await;
+    if response.is_err()
+        && let Some(smaller) = encode_for_older_daemon(push)
+    {
+        return send(&socket, Method::PUT, STATUS_PATH, smaller)
+            .await
+            .map(drop);
+    }
     response.map(drop)
 }
 
-/// Reads the report of this host from its daemon.
+/// Reads the report of this host from its daemon, without the statuses of the hooks.
 pub(crate) async fn read_own_report(client: &Client) -> io::Result<Report> {
+    read_report(client, &format!("{OWN_REPORT_PATH}?{WITHOUT_HOOKS}")).await
+}
+
+pub(crate) async fn read_own_report_with_hooks(client: &Client) -> io::Result<Report> {
+    read_report(client, OWN_REPORT_PATH).await
+}
+
+async fn read_report(client: &Client, path: &str) -> io::Result<Report> {
     let socket = client.local_daemon().find_report_socket(client).await;
     let socket = socket.ok_or_else(unknown_socket)?;
-    let json = send(&socket, Method::GET, OWN_REPORT_PATH, Vec::new()).await?;
+    let json = send(&socket, Method::GET, path, Vec::new()).await?;
     Ok(serde_json::from_slice(&json)?)
 }
 
@@ -159,15 +202,10 @@ fn unknown_socket() -> io::Error {
 }
 
 /// Sends one request. It follows no redirect, which a standby of an earlier release would send.
-async fn send(
-    socket: &Address,
-    method: Method,
-    path: &'static str,
-    body: Vec<u8>,
-) -> io::Result<Bytes> {
+async fn send(socket: &Address, method: Method, path: &str, body: Vec<u8>) -> io::Result<Bytes> {
     let mut request = hyper::Request::new(Full::from(body));
     *request.method_mut() = method;
-    *request.uri_mut() = hyper::Uri::from_static(path);
+    *request.uri_mut() = hyper::Uri::try_from(path).map_err(io::Error::other)?;
 
     let exchanging = async { exchange(&mut connect(socket).await?, request).await };
     let failed = |reason: &str| io::Error::other(format!("{}: {reason}", socket.host));

@@ -9,7 +9,7 @@ use super::http1::body;
 use super::reply::{self, Reply};
 use super::v2::fleet::LIMITS;
 use crate::fleet::report::own::Reporter;
-use crate::fleet::report::{OWN_REPORT_PATH, STATUS_PATH, to_json};
+use crate::fleet::report::{OWN_REPORT_PATH, STATUS_PATH, WITHOUT_HOOKS, to_json};
 
 /// Handles a request of root, or of the user of this daemon, who could replace the daemon anyway.
 pub(super) async fn handle(
@@ -27,6 +27,9 @@ pub(super) async fn handle(
         return reply::forbidden_message("only root may do this, at the unix socket");
     }
     match (request.uri().path(), request.method()) {
+        (OWN_REPORT_PATH, &Method::GET) if request.uri().query() == Some(WITHOUT_HOOKS) => {
+            reply::json(to_json(&reporter.report_without_hooks()))
+        }
         (OWN_REPORT_PATH, &Method::GET) => reply::json(to_json(&reporter.report())),
         (OWN_REPORT_PATH, _) => reply::not_allowed("GET, OPTIONS"),
         (STATUS_PATH, &Method::PUT) => push(reporter, request).await,

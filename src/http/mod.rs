@@ -282,6 +282,7 @@ impl ApiState {
                 Box::pin(v2::followers::wait(self, &caller, request.uri().query())).await
             }
             Route::HookGroups => Box::pin(v2::fleet::list_hook_groups(self, &caller)).await,
+            Route::UncheckedHooks => Box::pin(v2::fleet::list_unchecked_hooks(self, &caller)).await,
             Route::RenderingHooks => Box::pin(v2::fleet::list_rendering_hooks(self, &caller)).await,
             Route::Templates => Box::pin(v2::fleet::list_templates(self, &caller)).await,
             Route::Fleet => Box::pin(v2::fleet::view(self, &caller)).await,

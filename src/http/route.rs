@@ -15,7 +15,7 @@ use crate::access::Need;
 use crate::cluster::MemberId;
 use crate::fleet::hook_keys::HOOK_GROUPS_PATH;
 use crate::fleet::renewal::{OWN_RENEWAL_PATH, RENEWALS_PATH};
-use crate::fleet::report::inputs::RENDERING_HOOKS_PATH;
+use crate::fleet::report::inputs::{RENDERING_HOOKS_PATH, UNCHECKED_HOOKS_PATH};
 use crate::fleet::report::{FAILURES_PATH, FLEET_PATH, FOLLOWERS_PATH, TEMPLATES_PATH};
 use crate::membership::api::{PeerPage, TAKEOVER_PATH};
 use crate::membership::enrolment::ENROLMENT_PATH;
@@ -76,6 +76,8 @@ pub(super) enum Route<'a> {
     Templates,
     /// The hooks with templates, and their inputs.
     RenderingHooks,
+    /// The hooks whose inputs did not fit into a report.
+    UncheckedHooks,
     /// The prefixes from which hosts take hooks.
     HookGroups,
     /// The followers that have not applied a change of an announcement.
@@ -165,6 +167,7 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
         TEMPLATES_PATH => Some(Route::Templates),
         HOOK_GROUPS_PATH => Some(Route::HookGroups),
         RENDERING_HOOKS_PATH => Some(Route::RenderingHooks),
+        UNCHECKED_HOOKS_PATH => Some(Route::UncheckedHooks),
         FAILURES_PATH => Some(Route::Failures),
         FOLLOWERS_PATH => Some(Route::Followers),
         RENEWALS_PATH => Some(Route::Renewals),
@@ -249,6 +252,7 @@ impl Route<'_> {
             Self::Records(route) => return route.need(reads),
             Self::Templates
             | Self::RenderingHooks
+            | Self::UncheckedHooks
             | Self::HookGroups
             | Self::Followers
             | Self::Failures => {
@@ -344,6 +348,7 @@ impl Route<'_> {
             | Self::ConsoleStatus
             | Self::Templates
             | Self::RenderingHooks
+            | Self::UncheckedHooks
             | Self::HookGroups
             | Self::Followers
             | Self::Failures

@@ -5,11 +5,12 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::header::HeaderValue;
+use hyper::header::{HeaderMap, HeaderValue};
 use hyper::{Method, Request, Response, Uri};
 use jiff::Timestamp;
 use tokio::sync::watch;
@@ -22,9 +23,10 @@ use crate::cluster::{Address, ClusterVersion, Member, peer_address};
 use crate::config::{MemberConfig, hostname};
 use crate::consensus::Handle;
 use crate::fleet::report::instance::Instance;
-use crate::fleet::report::own::{Reporter, summarize};
+use crate::fleet::report::own::{DigestedReport, Reporter, summarize};
 use crate::fleet::report::{
-    self, FLEET_PATH, HEARTBEAT_HEADER, Heartbeat, Items, KNOWN, Report, Role, WANTED, to_json,
+    self, FLEET_PATH, HEARTBEAT_HEADER, Heartbeat, ITEMS_BYTES_MAX, Items, KNOWN,
+    LEGACY_ITEMS_BYTES_MAX, LIMIT_HEADER, Report, Role, WANTED, to_json,
 };
 use crate::host::log_limit::RepeatFilter;
 use crate::http::proxy::{Upstream, mark_instance};
@@ -34,7 +36,7 @@ use crate::net::tls::{Acceptor, Connector};
 use crate::transport::http;
 use crate::wal::{RealDisk, load_statuses, save_statuses};
 
-/// The interval between a standby's reports, and between a worker's attempts to find a member that accepts reports.
+/// The interval between a standby's heartbeats, and between a worker's attempts to find a member that accepts reports.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// The minimum interval between reports. Changes during the pause are batched into the next report.
@@ -123,34 +125,34 @@ pub(super) struct WorkerReports {
     /// The address of the last polled member, and its reply in `HEARTBEAT_HEADER`. The reply says
     /// whether the member needs this worker's full report.
     polled: watch::Sender<Option<(Address, Option<HeaderValue>)>>,
+    /// The size limit of the last polled member for the items of a report.
+    bytes_max: AtomicUsize,
 }
 
 impl WorkerReports {
     pub(super) fn new(reporter: Arc<Reporter>) -> Arc<Self> {
         let polled = watch::Sender::new(None);
-        Arc::new(Self { reporter, polled })
+        Arc::new(Self {
+            reporter,
+            polled,
+            bytes_max: AtomicUsize::new(ITEMS_BYTES_MAX),
+        })
     }
 
     /// Builds the `/v2/leader` request that polls a member, with this worker's heartbeat in a header.
     pub(super) fn make_poll(&self) -> Request<Full<Bytes>> {
-        let report = self.reporter.report();
-        let heartbeat = Heartbeat {
-            digest: report::digest(&to_json(&report)),
-            name: report.name,
-        };
+        make_heartbeat(Method::GET, "/v2/leader", &self.report())
+    }
 
-        let mut request = Request::default();
-        *request.uri_mut() = Uri::from_static("/v2/leader");
-        mark_instance(request.headers_mut());
-        if let Ok(value) = HeaderValue::try_from(heartbeat.to_string()) {
-            request.headers_mut().insert(HEARTBEAT_HEADER, value);
-        }
-        request
+    fn report(&self) -> DigestedReport {
+        report_within(&self.reporter, self.bytes_max.load(Ordering::Relaxed))
     }
 
     /// Stores the polled member's address and its response to the heartbeat, for `run` to act on.
     pub(super) fn record(&self, member: &Address, response: &Response<Bytes>) {
         let result = response.headers().get(HEARTBEAT_HEADER).cloned();
+        self.bytes_max
+            .store(read_limit(response.headers()), Ordering::Relaxed);
         self.polled.send_replace(Some((member.clone(), result)));
     }
 
@@ -194,7 +196,7 @@ impl WorkerReports {
                     changes.mark_unchanged();
 
                     // Do not retry on failure, because the member asks for the report again at the next poll.
-                    let request = make_put(&self.reporter.report());
+                    let request = make_put(&self.report().report);
                     if let Ok(response) = fetch(&upstream, &member, request).await {
                         log_refusal(&mut refusals, read_refusal(response.body()).as_deref());
                     }
@@ -219,7 +221,7 @@ async fn fetch(
     Ok(response)
 }
 
-/// Sends a standby's report to the leader periodically, until the standby becomes a member. Uses the leader's peer port,
+/// Keeps a standby's report current at the leader, until the standby becomes a member. Uses the leader's peer port,
 /// because that port accepts the standby's certificate.
 pub(super) async fn report_as_standby(
     reporter: Arc<Reporter>,
@@ -231,8 +233,8 @@ pub(super) async fn report_as_standby(
     let mut changes = watch_own_report(&reporter);
 
     loop {
-        let report = reporter.report();
-        if report.role != Role::Standby {
+        let own = reporter.report_with_digest();
+        if own.report.role != Role::Standby {
             return;
         }
 
@@ -242,15 +244,66 @@ pub(super) async fn report_as_standby(
             .or(address);
 
         // Ignore connection errors, because the standby already logs when it cannot reach a member.
+        let heartbeat = make_heartbeat(Method::PUT, FLEET_PATH, &own);
         if let Some(address) = &address
-            && let Ok(response) = http::request(&tls, address, make_put(&report), INTERVAL).await
+            && let Ok(response) = http::request(&tls, address, heartbeat, INTERVAL).await
         {
-            log_refusal(&mut refusals, read_refusal(&response.body).as_deref());
+            // A member before 0.5.0 refuses the heartbeat, and so gets the report each time.
+            let result = response.headers.get(HEARTBEAT_HEADER);
+            if result.is_some_and(|result| result == KNOWN) {
+                log_refusal(&mut refusals, None);
+            } else {
+                let put = make_put(&report_within(&reporter, read_limit(&response.headers)).report);
+                if let Ok(response) = http::request(&tls, address, put, INTERVAL).await {
+                    log_refusal(&mut refusals, read_refusal(&response.body).as_deref());
+                }
+            }
         }
 
         sleep(REPORT_PAUSE).await;
         let _ = timeout(INTERVAL.saturating_sub(REPORT_PAUSE), changes.changed()).await;
     }
+}
+
+/// Returns this host's report for a member that accepts items of up to `bytes_max`.
+fn report_within(reporter: &Reporter, bytes_max: usize) -> DigestedReport {
+    if bytes_max >= ITEMS_BYTES_MAX {
+        return reporter.report_with_digest();
+    }
+
+    let mut smaller = reporter.report();
+    smaller.items.shrink_to(bytes_max);
+    DigestedReport {
+        digest: report::digest(&to_json(&smaller)),
+        report: Arc::new(smaller),
+    }
+}
+
+fn read_limit(headers: &HeaderMap) -> usize {
+    let stated = headers
+        .get(LIMIT_HEADER)
+        .and_then(|limit| limit.to_str().ok()?.parse().ok());
+    stated.unwrap_or(LEGACY_ITEMS_BYTES_MAX)
+}
+
+fn make_heartbeat(
+    method: Method,
+    path: &'static str,
+    own: &DigestedReport,
+) -> Request<Full<Bytes>> {
+    let heartbeat = Heartbeat {
+        name: own.report.name.clone(),
+        digest: own.digest,
+    };
+
+    let mut request = Request::default();
+    *request.method_mut() = method;
+    *request.uri_mut() = Uri::from_static(path);
+    mark_instance(request.headers_mut());
+    if let Ok(value) = HeaderValue::try_from(heartbeat.to_string()) {
+        request.headers_mut().insert(HEARTBEAT_HEADER, value);
+    }
+    request
 }
 
 fn make_put(report: &Report) -> Request<Full<Bytes>> {

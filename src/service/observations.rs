@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::followers::{Follower, FollowerSurvey, list_followers};
+use super::followers::{Follower, FollowerSurvey, find_unreported, list_followers};
 use super::rollout_rights::{identify_sender, may_follow, may_use_key};
 use crate::access::Principal;
 use crate::access::ranges::{KeyRange, Permission};
@@ -44,6 +44,7 @@ pub(super) fn observe_fleet(store: &Store, state: &FleetState, reports: &Reports
         if !heard.is_silent() {
             let failing = list_followers(store, &sender, &heard.report, |facts| facts.is_failing);
             failing_followers.extend(failing);
+            failing_followers.extend(find_unreported(store, &sender, &heard.report));
         }
 
         let host = ObservedHost {
@@ -111,6 +112,7 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
             // Count a host as silent only if this member has been available for long enough. A
             // member that was down recently may simply have missed the host's heartbeats.
             is_silent: heard.is_silent() && reports.can_judge_silence(),
+            has_omissions: heard.report.items.omitted > 0,
             hooks: hooks.collect(),
             source,
             is_source_trusted,

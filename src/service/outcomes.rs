@@ -71,6 +71,9 @@ impl Service {
         };
         progress.lacks_reports = hook_reports.is_incomplete;
         progress.last_change = store.last_key_change_id();
+        if survey.fleet.has_unreported() {
+            progress.unwatched.clear();
+        }
 
         if !may_read_drains(&store, caller) {
             let reasons = progress
@@ -220,6 +223,7 @@ impl Survey<'_> {
             .map(|hook| self.fleet.find(&hook.group, &hook.host).applied_index())
             .min();
         progress.lagging = Some(self.list_lagging(&progress.hooks));
+        progress.hooks.extend(self.fleet.rate_unreported(*api));
 
         let is_unwatched =
             |prefix: &&String| !scopes.iter().any(|scope| scope.overlaps(*api, prefix));
@@ -278,7 +282,8 @@ impl Survey<'_> {
     /// Returns whether the leader has yet to create the record that tracks the rollout outcome of `change`.
     fn awaits_leader(&self, change: &KeyChange, scopes: &[KeyScope]) -> bool {
         let is_new = change.id > self.state.last_change && !change.is_legacy;
-        is_new && scopes.iter().any(|scope| change.is_watched_by(scope))
+        let is_watched = scopes.iter().any(|scope| change.is_watched_by(scope));
+        is_new && (is_watched || self.fleet.has_unreported())
     }
 
     fn list_scopes(&self) -> Vec<KeyScope> {

@@ -8,15 +8,17 @@
 use std::collections::BTreeMap;
 
 use super::rights::may_read;
-use super::rollout_rights::{may_follow, may_read_all};
+use super::rollout_rights::{identify_sender, may_follow, may_read_all};
 use super::{Scope, Service};
 use crate::access::Principal;
 use crate::access::ranges::Permission;
 use crate::api::Api;
 use crate::fleet::report::TemplateUse;
-use crate::fleet::report::inputs::{RenderingHook, RenderingHost, TemplateInputs};
+use crate::fleet::report::inputs::{RenderingHook, RenderingHost, TemplateInputs, UncheckedHook};
 use crate::fleet::report::view::{Host, Presence};
 use crate::fleet::rollout::StepTrust;
+use crate::fleet::rollout::progress::UNREPORTED;
+use crate::membership::reports::Reports;
 use crate::store::{Path, Store};
 
 /// The maximum total length, in bytes, of the template key names that a hook lists in one rollout
@@ -136,6 +138,48 @@ impl Service {
             }
         }
         hooks
+    }
+
+    /// Lists the hooks that [`Service::list_rendering_hooks`] lacks because of incomplete reports.
+    pub(crate) fn list_unchecked_hooks(
+        &self,
+        caller: &Principal,
+        reports: &Reports,
+    ) -> Vec<UncheckedHook> {
+        let store = self.applied().store.clone();
+        let may_see_hosts = !store.access().enabled || !matches!(caller, Principal::Anonymous);
+
+        let mut unchecked = Vec::new();
+        for heard in reports.list_heard() {
+            if identify_sender(&store, &heard).is_none() {
+                continue;
+            }
+
+            let report = &heard.report;
+            if report.items.omitted > 0 && may_see_hosts {
+                unchecked.push(UncheckedHook {
+                    host: report.name.clone(),
+                    hook: UNREPORTED.to_owned(),
+                    scope: None,
+                });
+            }
+
+            for hook in report.items.list_lacking_inputs(&report.version) {
+                if let Some(scope) = hook.progress.as_ref().map(|progress| &progress.scope)
+                    && scope
+                        .keys
+                        .iter()
+                        .any(|key| may_follow(&store, caller, scope.api, key))
+                {
+                    unchecked.push(UncheckedHook {
+                        host: report.name.clone(),
+                        hook: hook.name.clone(),
+                        scope: Some(scope.clone()),
+                    });
+                }
+            }
+        }
+        unchecked
     }
 
     fn is_trusted_host(&self, store: &Store, host: &Host) -> bool {

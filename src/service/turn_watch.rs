@@ -8,7 +8,10 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 
 use super::Service;
-use crate::fleet::rollout::{Group, Obstacle, QueuePlace, QueueStatus, TurnWatch};
+use crate::fleet::rollout::state::Rollout;
+use crate::fleet::rollout::{
+    Group, Obstacle, QueuePlace, QueueStatus, TurnWatch, to_idle_interval,
+};
 use crate::store::FleetQueue;
 
 /// The minimum interval between recomputations of the queue of hosts that wait for a turn.
@@ -34,7 +37,7 @@ const STEP_INTERVAL: Duration = Duration::from_secs(30);
 /// request. This limits the total rate of requests: with 200 open polls, each hook waits at least
 /// 60 s.
 ///
-/// The delay applies only if the rollout state has changed, but the hook's own record has not.
+/// The delay applies only if the hook's rollout has changed, but the hook's own record has not.
 const STEP_SPACING: Duration = Duration::from_millis(300);
 
 /// The open long polls of hosts that are waiting for their turn to apply a change or to reboot. The
@@ -126,6 +129,16 @@ impl TurnWatcher {
 }
 
 impl Service {
+    /// Returns the duration of an idle long poll of `host`, which waits for `turn` or for its drains.
+    pub(crate) fn find_idle_interval(&self, host: &str, turn: Option<&TurnWatch>) -> Duration {
+        let applied = self.applied();
+        let hook_count = match applied.store.records().table() {
+            Some(table) if turn.is_some() => table.state().hooks_of(host).count(),
+            Some(_) | None => 0,
+        };
+        to_idle_interval(hook_count)
+    }
+
     /// Serves a long poll: waits until the queue status of a hook or reboot differs from
     /// `watch.known`, and returns the new status.
     ///
@@ -163,6 +176,7 @@ impl Service {
             (store.access_hash(), store.version())
         };
         let rules = read_rules();
+        let first_rollout = self.find_rollout(group);
         let started = Instant::now();
 
         loop {
@@ -175,15 +189,37 @@ impl Service {
                 continue;
             }
 
+            // The records of other rollouts do not alter the response. If they counted, each change
+            // would make all hooks of a host repeat their requests.
+            let is_rollout_unchanged = self.find_rollout(group).is_some_and(|rollout| {
+                let has_later_step = rollout
+                    .participants
+                    .values()
+                    .any(|participant| participant.revision > revision);
+                !has_later_step && first_rollout.as_ref() == Some(&rollout)
+            });
+
             // A rollout or drain record has changed. Return now if it could be this hook's own
             // record. Otherwise, wait longer the more hooks are waiting, so that their resent
             // requests do not overload the cluster.
             let watchers = u32::try_from(self.turn_watchers.lock().len()).unwrap_or(u32::MAX);
-            let is_due = started.elapsed() >= STEP_SPACING * watchers;
+            let is_due = !is_rollout_unchanged && started.elapsed() >= STEP_SPACING * watchers;
             if is_due || !self.is_hook_unchanged(host, group, revision) {
                 return;
             }
         }
+    }
+
+    fn find_rollout(&self, group: Option<&Group>) -> Option<Rollout> {
+        let applied = self.applied();
+        applied
+            .store
+            .records()
+            .table()?
+            .state()
+            .rollouts
+            .get(group?)
+            .cloned()
     }
 
     /// Returns whether the host has a record in the rollout `group` that is unchanged since

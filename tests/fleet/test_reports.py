@@ -148,15 +148,15 @@ def test_only_root_sets_a_status(fleet, worker):
 def test_reports_are_bounded(fleet):
     """The members exchange these reports in several requests."""
     member, other, _ = fleet.members
-    item = {"name": "\x1b[2J", "state": "up to date", "level": "ok", "detail": "x" * 1000}
-    names = {f"many{number}" for number in range(40)}
+    item = {"name": "\x1b[2J", "state": "up to date", "level": "ok", "detail": "x" * 500}
+    names = {f"many{number}" for number in range(4)}
     for name in names:
-        assert request(member.as_guest(), "PUT", "/v2/fleet", make_report(name, hooks=[item] * 75))[0] == 204
+        assert request(member.as_guest(), "PUT", "/v2/fleet", make_report(name, hooks=[item] * 1200))[0] == 204
     assert request(member.as_guest(), "PUT", "/v2/fleet", {"name": "many0"})[0] == 400
     wait_for(lambda: names <= read_view(other).keys(), "all reports arrive")
     host = read_view(other)["many0"]
     assert host["omitted"] > 0
-    assert (host["hooks"][0]["name"], len(host["hooks"]) + host["omitted"]) == (" [2J", 75)
+    assert (host["hooks"][0]["name"], len(host["hooks"]) + host["omitted"]) == (" [2J", 1200)
     for name in names:
         assert request(member.as_root(), "DELETE", f"/v2/hosts/{name}")[0] == 204
     wait_for(lambda: (view := read_view(other)) and not names & view.keys(), "all are forgotten")

@@ -114,6 +114,10 @@ impl Notify {
         result
     }
 
+    pub(super) fn count_hooks(&self) -> usize {
+        self.hooks.borrow().len()
+    }
+
     /// Triggers a status report without waiting for the regular interval.
     pub(super) fn report_soon(&self) {
         self.urgent_change.notify_one();

@@ -4,7 +4,7 @@ use serde_json::Value;
 use tokio::time::sleep;
 
 use super::{POLL_INTERVAL, RebootError, RebootFailure, RebootSession};
-use crate::client::report::read_own_report;
+use crate::client::report::read_own_report_with_hooks;
 use crate::client::{Client, Request};
 use crate::fleet::report::Report;
 use crate::fleet::rollout::{Cause, OwnRecords, QueueStatus, Response};
@@ -26,7 +26,7 @@ impl Daemon {
     }
 
     pub(super) async fn read_report(&self) -> Result<Report, RebootFailure> {
-        let report = read_own_report(&self.client).await;
+        let report = read_own_report_with_hooks(&self.client).await;
         report.map_err(|error| RebootFailure::Unavailable(RebootError::NoDaemon(error.to_string())))
     }
 

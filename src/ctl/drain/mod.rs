@@ -17,6 +17,7 @@ use crate::agent::reboot::describe_wait;
 use crate::client::Fault;
 use crate::fleet::report::view::Presence;
 use crate::fleet::rollout::advice::format_host_command;
+use crate::fleet::rollout::progress::INCOMPLETE_REPORT_ADVICE;
 use crate::fleet::rollout::{Cause, ListedBlocker, Verdict};
 use crate::host::stderr::{self, escape_controls};
 
@@ -207,6 +208,16 @@ impl OperatorDrain<'_> {
     fn check_followers(&self, remainder: &DrainRemainder) -> Result<Vec<String>, Exit> {
         let mut warnings = Vec::new();
         let name = self.name;
+        if remainder.has_omissions && remainder.is_reporting {
+            let fault = "its report is incomplete, so some of its services may still get traffic";
+            if !self.is_forced {
+                return Err(Exit::refused(format!(
+                    "Host {name} drained, but {fault}; {INCOMPLETE_REPORT_ADVICE}"
+                )));
+            }
+            warnings.push(fault.to_owned());
+        }
+
         for withdrawal in &remainder.unconfirmed {
             let fault = withdrawal.describe();
             if withdrawal.is_required && !self.is_forced {

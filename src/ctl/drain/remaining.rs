@@ -44,6 +44,8 @@ pub(super) struct DrainRemainder {
     pub(super) others: BTreeMap<String, String>,
     /// Whether the host is sending status reports. If it is not, it may be unaware of the drain.
     pub(super) is_reporting: bool,
+    /// Whether statuses did not fit into the host's report, so that it may have further services.
+    pub(super) has_omissions: bool,
     pub(super) unconfirmed: Vec<UnconfirmedWithdrawal>,
 }
 
@@ -139,6 +141,7 @@ impl<'a> WithdrawalWatch<'a> {
         };
         let mut remainder = DrainRemainder {
             is_reporting: host.state == Presence::Reporting,
+            has_omissions: host.items.omitted > 0,
             ..DrainRemainder::default()
         };
 

@@ -5,7 +5,7 @@ use super::rollouts::RolloutSurvey;
 use super::survey::Survey;
 use super::{hook_prefixes, reboot_lock};
 use crate::client::FleetError;
-use crate::client::report::read_own_report;
+use crate::client::report::read_own_report_with_hooks;
 use crate::ctl::session::Session;
 use crate::fleet::report::view::{Check, Host, Presence, Problem, Role, View};
 use crate::fleet::report::{self, Report};
@@ -30,7 +30,7 @@ pub(super) async fn diagnose(
         Err(FleetError::Unsupported) if !has_reports => return Vec::new(),
         Err(error) => {
             if matches!(error, FleetError::Denied)
-                && let Ok(own) = read_own_report(&session.client).await
+                && let Ok(own) = read_own_report_with_hooks(&session.client).await
                 && own.role != report::Role::Member
             {
                 return diagnose_own(&own);

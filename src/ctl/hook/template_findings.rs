@@ -1,7 +1,7 @@
 //! Checks the templates that a change affects, for `etcdctl diff` and `etcdctl apply`. The
 //! resulting errors and warnings never quote a key's value.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::hook_service::print_line;
 use crate::agent::hook::{KeyChange, Review, Severity, is_within};
@@ -11,6 +11,7 @@ use crate::ctl::terminal::diff::to_safe_line;
 use crate::fleet::history::WantedKeys;
 use crate::fleet::report::TemplateUse;
 use crate::fleet::report::inputs::{RenderingHook, RenderingHost, StoredTemplate, TemplateInputs};
+use crate::fleet::rollout::progress::INCOMPLETE_REPORT_ADVICE;
 
 /// The warnings printed so far, kept to avoid repeating them.
 #[derive(Default)]
@@ -64,6 +65,8 @@ pub(crate) async fn check_template_keys(
     }
 
     if !changes.is_empty() {
+        warn_of_unchecked(session, wanted, changes, changed).await?;
+
         let mut uses = session.client.fetch_template_uses().await?;
         uses.retain(|used| !changed.replaces(&used.hook, &used.host));
 
@@ -165,6 +168,38 @@ fn add_reported(review: &mut Review<'_>, hook: &RenderingHook, is_checked: bool)
             }
         }
     }
+}
+
+/// Prints a warning for each host whose report lacks the settings of a hook that `changes` may affect.
+async fn warn_of_unchecked(
+    session: &Session,
+    wanted: &WantedKeys,
+    changes: &[KeyChange<'_>],
+    changed: &ChangedHooks,
+) -> Result<(), Exit> {
+    let mut by_host: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for unchecked in session.client.fetch_unchecked_hooks().await? {
+        let may_be_affected = unchecked.scope.is_none_or(|scope| {
+            let mut keys = changes.iter().map(|(key, _)| String::from_utf8_lossy(key));
+            keys.any(|key| scope.watches(wanted.api, &key))
+        });
+        if may_be_affected && !changed.replaces(&unchecked.hook, &unchecked.host) {
+            by_host
+                .entry(unchecked.host)
+                .or_default()
+                .push(unchecked.hook);
+        }
+    }
+
+    for (host, hooks) in by_host {
+        let warning = format!(
+            "warning: the report of {host} is incomplete, so this change was not checked against these hooks: {}; \
+             {INCOMPLETE_REPORT_ADVICE}",
+            hooks.join(", ")
+        );
+        print_line(None, &to_safe_line(warning.as_bytes()));
+    }
+    Ok(())
 }
 
 fn warn_of_removal(used: &TemplateUse, changes: &[KeyChange<'_>]) {

@@ -11,10 +11,6 @@ use super::{NAME_BYTES_MAX, clean};
 use crate::api::Api;
 use crate::fleet::rollout::progress::HookProgress;
 
-/// The maximum number of watched keys that a report lists for a hook that follows service
-/// announcements, such as a load balancer's hook.
-const FOLLOWED_KEYS_MAX: usize = 64;
-
 /// The settings and the current state of an announcer, as included in its host's report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -136,12 +132,6 @@ impl FollowerFacts {
         };
 
         self.api == api && self.keys.iter().any(covers)
-    }
-
-    pub(super) fn bound(&mut self) {
-        // Drop overlong keys instead of truncating them, because a truncated key would refer to a different key.
-        self.keys.retain(|key| key.len() <= NAME_BYTES_MAX);
-        self.keys.truncate(FOLLOWED_KEYS_MAX);
     }
 }
 

@@ -4,9 +4,13 @@
 use serde::{Deserialize, Serialize};
 
 use crate::api::Api;
+use crate::fleet::rollout::KeyScope;
 
 /// The API endpoint that lists the fleet's hooks with templates, as [`RenderingHook`]s.
 pub(crate) const RENDERING_HOOKS_PATH: &str = "/v2/fleet/rendering-hooks";
+
+/// The API endpoint that lists the hooks whose settings did not fit into a report, as [`UncheckedHook`]s.
+pub(crate) const UNCHECKED_HOOKS_PATH: &str = "/v2/fleet/unchecked-hooks";
 
 /// The settings that determine how a hook renders its templates. They include neither key values nor commands.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -46,4 +50,13 @@ pub(crate) struct RenderingHost {
     pub(crate) address: Option<String>,
     /// The warnings from the last time that this host rendered the hook's templates.
     pub(crate) warnings: Vec<String>,
+}
+
+/// A hook against which a change cannot be checked, because its host's report is incomplete.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct UncheckedHook {
+    pub(crate) host: String,
+    pub(crate) hook: String,
+    /// The keys that the hook watches, or `None` if even those are not known.
+    pub(crate) scope: Option<KeyScope>,
 }

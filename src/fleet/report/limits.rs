@@ -1,6 +1,26 @@
 //! Truncation of a host's status items to the size limit of a report.
 
-use super::{DETAIL_BYTES_MAX, ITEMS_BYTES_MAX, Item, Items, Level, Notices, to_json};
+use std::cmp::Reverse;
+
+use super::{
+    DETAIL_BYTES_MAX, HOLDING, ITEMS_BYTES_MAX, Item, Items, LEGACY_ITEMS_BYTES_MAX, Level,
+    Notices, to_json,
+};
+
+/// The maximum total size of the hooks' last failures. They have their own limit, so that one fault
+/// in all hooks of a fleet cannot fill the members' tables with output.
+const FAILURES_BYTES_MAX: usize = 32 << 10;
+
+/// The size from which a report of release 0.4.0 may have lost details to its limit.
+const LEGACY_FULL_BYTES: usize = LEGACY_ITEMS_BYTES_MAX * 3 / 4;
+
+/// The order in which items get room in a report that is too large.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Priority {
+    /// The items that a drain or a reboot of this host waits for, and the source of its hooks.
+    Essential,
+    Of(Level),
+}
 
 impl Items {
     /// Truncates each item's text fields to one short line. If the report is still too large, drops
@@ -10,15 +30,50 @@ impl Items {
     }
 
     pub(super) fn bound_with(&mut self, detail_bytes_max: usize) {
-        let mut size = 0;
         for item in self.lists_mut().into_iter().flatten() {
             item.bound(detail_bytes_max);
-            size += measure(item);
         }
+        self.drop_earlier_failures();
+        self.shrink_to(ITEMS_BYTES_MAX);
+    }
 
-        if size > ITEMS_BYTES_MAX {
-            self.drop_extras(size - ITEMS_BYTES_MAX);
-            self.drop_items();
+    /// Drops optional details, and then whole items, until the rest fits into `bytes_max`.
+    pub(crate) fn shrink_to(&mut self, bytes_max: usize) {
+        let items = self.lists_mut().into_iter().flatten();
+        let size: usize = items.map(|item| measure(item)).sum();
+
+        if size > bytes_max {
+            self.drop_extras(size - bytes_max);
+            self.drop_items(bytes_max);
+        }
+    }
+
+    /// Lists the state hooks whose template settings may have been dropped. `version` is the release
+    /// of the reporting host.
+    pub(crate) fn list_lacking_inputs(&self, version: &str) -> impl Iterator<Item = &Item> {
+        // Release 0.4.0 leaves no mark. Its hook then looks like one without templates, unless those
+        // are stored in keys.
+        let may_lack_marks =
+            version.starts_with("0.4.") && to_json(self).len() >= LEGACY_FULL_BYTES;
+
+        self.hooks.iter().filter(move |hook| {
+            let may_have_templates =
+                hook.lacks_inputs || may_lack_marks || !hook.source_keys.is_empty();
+            hook.progress.is_some() && hook.inputs.is_none() && may_have_templates
+        })
+    }
+
+    fn drop_earlier_failures(&mut self) {
+        let mut failures = Vec::from_iter(self.hooks.iter_mut().map(|hook| &mut hook.failure));
+        failures.retain(|failure| failure.is_some());
+        failures.sort_by_key(|failure| Reverse(failure.as_ref().map(|failure| failure.time)));
+
+        let mut size = 0;
+        for failure in failures {
+            size += to_json(failure).len();
+            if size > FAILURES_BYTES_MAX {
+                *failure = None;
+            }
         }
     }
 
@@ -29,7 +84,7 @@ impl Items {
             if excess > 0 {
                 let before = measure(hook);
                 remove(hook);
-                excess = excess.saturating_sub(before - measure(hook));
+                excess = excess.saturating_sub(before.saturating_sub(measure(hook)));
             }
         };
 
@@ -46,7 +101,9 @@ impl Items {
             shrink(hook, |hook| hook.notices.warnings.truncate(1));
         }
         for hook in &mut hooks {
-            shrink(hook, |hook| hook.inputs = None);
+            shrink(hook, |hook| {
+                hook.lacks_inputs |= hook.inputs.take().is_some()
+            });
         }
         for hook in &mut hooks {
             shrink(hook, |hook| hook.notices = Notices::default());
@@ -54,14 +111,14 @@ impl Items {
         }
     }
 
-    fn drop_items(&mut self) {
-        let mut room = ITEMS_BYTES_MAX;
+    fn drop_items(&mut self, mut room: usize) {
         let mut omitted = self.omitted;
 
-        for level in [Level::Problem, Level::Warning, Level::Ok] {
+        let levels = [Level::Problem, Level::Warning, Level::Ok].map(Priority::Of);
+        for priority in [Priority::Essential].into_iter().chain(levels) {
             for list in self.lists_mut() {
                 list.retain(|item| {
-                    if rank(item) != level {
+                    if rank(item) != priority {
                         return true;
                     }
                     let left = room.checked_sub(measure(item));
@@ -77,14 +134,14 @@ impl Items {
 
 /// Returns an item's priority. When a report is too large, the items with the lowest priority are
 /// dropped first.
-fn rank(item: &Item) -> Level {
-    if item.hooks_from.is_some() {
-        Level::Problem
-    } else if item.announcer.is_some() || item.follower.is_some() || item.progress.is_some() {
-        // The rollout coordinator needs announcers and state hooks even when they are healthy.
-        item.level.max(Level::Warning)
+fn rank(item: &Item) -> Priority {
+    if item.hooks_from.is_some() || item.announcer.is_some() || item.state == HOLDING {
+        Priority::Essential
+    } else if item.follower.is_some() || item.progress.is_some() {
+        // The rollout coordinator needs state hooks even when they are healthy.
+        Priority::Of(item.level.max(Level::Warning))
     } else {
-        item.level
+        Priority::Of(item.level)
     }
 }
 

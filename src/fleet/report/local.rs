@@ -44,7 +44,10 @@ impl Statuses {
                 old.services
                     .retain(|old| new.services.iter().all(|service| service.key != old.key));
                 old.locks.clear();
-                old.omitted = 0;
+                // The omitted hooks of an ended process are still missing, until a successor reports.
+                if old.hooks.is_empty() || !new.hooks.is_empty() {
+                    old.omitted = 0;
+                }
             }
             *old != Items::default() && now < *expiry + RETENTION
         });
@@ -63,13 +66,22 @@ impl Statuses {
     /// Returns the statuses that all local processes have sent, such as those of hooks and
     /// services, sorted by name.
     pub(super) fn collect(&self, now: Instant) -> Items {
+        self.collect_parts(now, Items::clone)
+    }
+
+    /// Returns the statuses of everything but hooks.
+    pub(super) fn collect_without_hooks(&self, now: Instant) -> Items {
+        self.collect_parts(now, Items::without_hooks)
+    }
+
+    fn collect_parts(&self, now: Instant, select: fn(&Items) -> Items) -> Items {
         let mut merged = Items::default();
         for (expiry, items) in self.0.values() {
             if now >= *expiry + RETENTION {
                 continue;
             }
 
-            let mut items = items.clone();
+            let mut items = select(items);
             if now >= *expiry {
                 items.locks.clear();
                 // The process has stopped sending its status, so mark its hooks as dead. Skip hooks

@@ -57,6 +57,12 @@ pub(crate) const OWN_REPORT_PATH: &str = "/v2/local/report";
 /// The header that carries a worker's [`Heartbeat`] when it polls a member. The member replies in the same header.
 pub(crate) const HEARTBEAT_HEADER: &str = "x-oxetcd-report";
 
+/// The header in which a member states its [`ITEMS_BYTES_MAX`] when it replies to a heartbeat.
+pub(crate) const LIMIT_HEADER: &str = "x-oxetcd-report-limit";
+
+/// The query that leaves the hooks out of the response at [`OWN_REPORT_PATH`].
+pub(crate) const WITHOUT_HOOKS: &str = "hooks=false";
+
 /// A member's replies to a worker's heartbeat. `KNOWN` means that the member has the worker's
 /// current status report, and `WANTED` asks the worker to send it. Any other reply is an error
 /// message.
@@ -84,8 +90,12 @@ pub(crate) const UP_TO_DATE: &str = "up to date";
 /// reported recently.
 pub(crate) const UNKNOWN: &str = "unknown";
 
-/// The maximum total size of one host's status items, encoded as JSON.
-pub(crate) const ITEMS_BYTES_MAX: usize = 32 << 10;
+/// The maximum total size of one host's status items, encoded as JSON. A report must fit into one
+/// response between members.
+pub(crate) const ITEMS_BYTES_MAX: usize = 512 << 10;
+
+/// The same limit in daemons before 0.5.0, which refuse a much larger report or status.
+pub(crate) const LEGACY_ITEMS_BYTES_MAX: usize = 32 << 10;
 
 /// The maximum length of a name or key in a report.
 const NAME_BYTES_MAX: usize = 253;
@@ -135,6 +145,13 @@ pub(crate) struct Item {
     /// them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) inputs: Option<inputs::TemplateInputs>,
+    /// Whether `inputs` did not fit into the report. Releases older than 0.5.0 do not say so.
+    #[serde(
+        default,
+        rename = "lacksInputs",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub(crate) lacks_inputs: bool,
     /// Whether the service's health check is failing. Set only while the service is drained or
     /// withdrawn.
     #[serde(default, rename = "isFailing", skip_serializing_if = "Option::is_none")]
@@ -285,6 +302,7 @@ impl Item {
             hooks_from: None,
             source_keys: Vec::new(),
             inputs: None,
+            lacks_inputs: false,
             is_failing: None,
             api: None,
             stop_delay: None,
@@ -361,7 +379,6 @@ impl Item {
         }
         self.hooks_from.iter_mut().for_each(HookSource::bound);
         self.announcer.iter_mut().for_each(AnnouncerFacts::bound);
-        self.follower.iter_mut().for_each(FollowerFacts::bound);
         self.progress.iter_mut().for_each(facts::bound_progress);
         self.failure.iter_mut().for_each(StepFailure::bound);
         self.notices.bound();
@@ -384,6 +401,16 @@ impl Items {
             }
             Some(source)
         })
+    }
+
+    fn without_hooks(&self) -> Self {
+        Self {
+            hooks: Vec::new(),
+            services: self.services.clone(),
+            locks: self.locks.clone(),
+            backups: self.backups.clone(),
+            omitted: self.omitted,
+        }
     }
 
     fn lists_mut(&mut self) -> [&mut Vec<Item>; 4] {

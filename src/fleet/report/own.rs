@@ -1,7 +1,7 @@
 //! Builds this host's status report from the statuses that local processes push to the daemon.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::local::Statuses;
 use super::table::SILENCE;
 use super::{
-    Items, Level, Notices, Push, REFUSED_MAX, RefusedHost, Report, Role, UNKNOWN, to_json,
+    Items, Level, Notices, Push, REFUSED_MAX, RefusedHost, Report, Role, UNKNOWN, digest, to_json,
 };
 use crate::fleet::rollout::progress::HookProgress;
 
@@ -44,6 +44,16 @@ struct ReporterState {
     /// The callbacks to run when a status update from a local process changes the report. A
     /// callback is removed once it returns false.
     listeners: Vec<Box<dyn Fn() -> bool + Send>>,
+    /// The last report before its limits were applied, and the result. Measuring and hashing a large
+    /// report costs much more than comparing it.
+    cached: Option<(Report, DigestedReport)>,
+}
+
+/// A report with the digest of its JSON.
+#[derive(Clone)]
+pub(crate) struct DigestedReport {
+    pub(crate) report: Arc<Report>,
+    pub(crate) digest: u64,
 }
 
 /// The statuses of local hooks and services, which a member saves to disk so that they survive a
@@ -68,6 +78,7 @@ impl Reporter {
                 refusal: None,
                 refused: BTreeMap::new(),
                 listeners: Vec::new(),
+                cached: None,
             }),
             find_expiry: Box::new(find_expiry),
             created: Instant::now(),
@@ -120,6 +131,38 @@ impl Reporter {
     }
 
     pub(crate) fn report(&self) -> Report {
+        Report::clone(&self.report_with_digest().report)
+    }
+
+    pub(crate) fn report_with_digest(&self) -> DigestedReport {
+        let unbounded = self.assemble(Statuses::collect);
+        if let Some((known, digested)) = &self.state().cached
+            && *known == unbounded
+        {
+            return digested.clone();
+        }
+
+        let mut report = unbounded.clone();
+        report.bound();
+        let digested = DigestedReport {
+            digest: digest(&to_json(&report)),
+            report: Arc::new(report),
+        };
+        self.state().cached = Some((unbounded, digested.clone()));
+        digested
+    }
+
+    /// Returns the report without its hooks. Every hook with `rollout` polls the host's services, so
+    /// the cost of whole reports would grow with the square of the number of hooks.
+    pub(crate) fn report_without_hooks(&self) -> Report {
+        let mut report = self.assemble(Statuses::collect_without_hooks);
+        // Also leave out the hooks that were inherited from the daemon's last run.
+        report.items.hooks.clear();
+        report.bound();
+        report
+    }
+
+    fn assemble(&self, collect: fn(&Statuses, Instant) -> Items) -> Report {
         let certificate_expiry = (self.find_expiry)();
         let state = &mut *self.state();
 
@@ -143,14 +186,12 @@ impl Reporter {
             certificate_expiry,
             refusal: state.refusal.clone().map(|(_, reason)| reason),
             is_starting: self.created.elapsed() < STARTING_FOR,
-            items: state.statuses.collect(Instant::now()),
+            items: collect(&state.statuses, Instant::now()),
             ..state.report.clone()
         };
         if report.is_starting {
             report.items.inherit(&mut state.earlier);
         }
-
-        report.bound();
         report
     }
 

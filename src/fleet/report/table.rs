@@ -25,6 +25,9 @@ pub(super) const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 pub(super) const HOSTS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 32 << 20;
 
+/// The room beyond `BYTES_MAX` for reports that have lost all their items.
+const RESERVE_BYTES: usize = 4 << 20;
+
 /// The error for a report that would make the table exceed `HOSTS_MAX` or `BYTES_MAX`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Full;
@@ -62,6 +65,9 @@ pub(super) struct Entry {
     /// Whether the sender authenticated as the host that the report describes. `None` if the report
     /// was relayed by a member older than 0.4.0.
     is_proven: Option<bool>,
+    /// Whether the report is known to be as its host has sent it. A member before 0.5.0, or one with
+    /// a full table, cuts a report without changing its digest.
+    is_whole: bool,
     bytes: usize,
 }
 
@@ -80,6 +86,8 @@ pub(crate) struct SharedEntry {
     digest: Option<u64>,
     #[serde(default, rename = "isProven", skip_serializing_if = "Option::is_none")]
     is_proven: Option<bool>,
+    #[serde(default, rename = "isWhole")]
+    is_whole: bool,
     /// The full report. It is included only when the receiving member requests it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     report: Option<Report>,
@@ -98,8 +106,9 @@ impl Table {
             return false;
         };
 
-        let is_known =
-            entry.digest() == Some(heartbeat.digest) && entry.is_proven == Some(is_proven);
+        let is_known = entry.digest() == Some(heartbeat.digest)
+            && entry.is_proven == Some(is_proven)
+            && entry.is_whole;
         if is_known {
             entry.heard = now;
         }
@@ -279,8 +288,9 @@ impl Table {
             // A member older than 0.4.0 can drop unknown fields when it relays a report, without
             // changing the digest. If the local report came from such a member (`is_proven` is
             // `None`), replace it even though the digests match.
-            let completes_local =
-                is_same && local.is_proven.is_none() && shared.is_proven.is_some();
+            let adds_fields = local.is_proven.is_none() && shared.is_proven.is_some();
+            let adds_items = !local.is_whole && shared.is_whole;
+            let completes_local = is_same && (adds_fields || adds_items);
             if completes_local {
                 heard = heard.max(local.heard);
             } else if is_same || local.heard >= heard {
@@ -296,7 +306,18 @@ impl Table {
         // If the table is full, drop the report silently. Another member relayed the report, so
         // there is no request from the host to answer with an error.
         let report = shared.digest.zip(shared.report);
-        let _ = self.insert(shared.name, heard, contested, report, shared.is_proven);
+        let inserted = self.insert(
+            shared.name.clone(),
+            heard,
+            contested,
+            report,
+            shared.is_proven,
+        );
+        if inserted.is_ok()
+            && let Some(entry) = self.entries.get_mut(&shared.name)
+        {
+            entry.is_whole &= shared.is_whole;
+        }
         None
     }
 
@@ -314,7 +335,9 @@ impl Table {
     ) -> Result<(), Full> {
         let mut bytes = 0;
         let mut is_member = false;
+        let mut is_whole = true;
         let old = self.entries.get(&name);
+        let other_bytes = self.bytes - old.map_or(0, |old| old.bytes);
         if let Some((_, report)) = &mut report {
             if let Some((_, earlier)) = old.and_then(|old| old.report.as_ref()) {
                 report.inherit(earlier);
@@ -322,12 +345,22 @@ impl Table {
             report.bound();
             bytes = to_json(report).len();
             is_member = report.role == Role::Member;
+
+            // Cut the report rather than refuse it. Its host would otherwise look silent, and changes
+            // would succeed without its hooks.
+            let room = BYTES_MAX.saturating_sub(other_bytes);
+            if bytes > room && !is_member {
+                report.items.shrink_to(room);
+                bytes = to_json(report).len();
+                is_whole = false;
+            }
         }
 
-        let total = self.bytes - old.map_or(0, |old| old.bytes) + bytes;
+        let total = other_bytes + bytes;
         let count = self.count - usize::from(old.and_then(Entry::digest).is_some())
             + usize::from(report.is_some());
-        let exceeds_limits = total > BYTES_MAX.max(self.bytes) || count > HOSTS_MAX.max(self.count);
+        let exceeds_limits = total > (BYTES_MAX + RESERVE_BYTES).max(self.bytes)
+            || count > HOSTS_MAX.max(self.count);
         if exceeds_limits && !is_member {
             return Err(Full);
         }
@@ -338,6 +371,7 @@ impl Table {
             received: None,
             report: report.map(|(digest, report)| (digest, Arc::new(report))),
             is_proven,
+            is_whole,
             bytes,
         };
         self.entries.insert(name, entry);
@@ -373,6 +407,7 @@ impl Entry {
             started: self.started(),
             digest: self.digest(),
             is_proven: self.is_proven,
+            is_whole: self.is_whole,
             report: None,
         }
     }

@@ -69,13 +69,13 @@ fn list(recorded: &[Host], table: &Table, now: Instant) -> Vec<Host> {
 fn texts_become_short_lines_and_failures_are_omitted_last() {
     let hostile = format!("a\n\x1b[2J\u{202e}{}", "ä".repeat(1000));
     let mut items = Items {
-        hooks: vec![Item::new("fine", "up to date", Level::Ok); 2000],
+        hooks: vec![Item::new("fine", "up to date", Level::Ok); 10_000],
         locks: vec![Item::new(&hostile, &hostile, Level::Problem).with_detail(&hostile)],
         ..Items::default()
     };
     items.bound();
     assert!(to_json(&items).len() < ITEMS_BYTES_MAX + 100);
-    assert_eq!(items.hooks.len() + items.omitted, 2000);
+    assert_eq!(items.hooks.len() + items.omitted, 10_000);
     let lock = &items.locks[0];
     assert!(lock.name.starts_with("a  [2J ää") && lock.name.ends_with("ä..."));
     assert!(lock.state.len() <= NAME_BYTES_MAX && lock.detail.len() <= DETAIL_BYTES_MAX);
@@ -432,4 +432,70 @@ fn a_report_that_an_earlier_release_has_passed_on_is_replaced() {
 
     assert_eq!(gather(&mut table, &origin, now), 1);
     assert!(table.confirm(&heartbeat, false, now));
+}
+
+/// Returns statuses of about 450 bytes each.
+fn many_hooks(count: usize) -> Items {
+    let hook = Item::new("app", "up to date", Level::Ok).with_detail("x".repeat(390));
+    Items {
+        hooks: vec![hook; count],
+        ..Items::default()
+    }
+}
+
+#[test]
+fn a_report_that_an_older_member_has_cut_is_replaced_by_the_whole_one() {
+    let now = Instant::now();
+    let mut direct = Table::default();
+    let heartbeat = store(&mut direct, report("w1", many_hooks(200)), now);
+
+    let cut = Items {
+        omitted: 130,
+        ..many_hooks(70)
+    };
+    let relayed = serde_json::json!({
+        "name": "w1", "age": 0, "digest": heartbeat.digest, "isProven": false, "report": report("w1", cut),
+    });
+    let mut table = Table::default();
+    table.merge(serde_json::from_value(relayed).expect("an entry"), now);
+    assert!(!table.confirm(&heartbeat, false, now));
+
+    assert_eq!(gather(&mut direct, &table, now), 0);
+    assert_eq!(gather(&mut table, &direct, now), 1);
+    assert_eq!(table.list_heard(now)[0].report.items.hooks.len(), 200);
+    assert!(table.confirm(&heartbeat, false, now));
+}
+
+#[test]
+fn a_table_without_room_keeps_a_host_with_an_incomplete_report() {
+    let now = Instant::now();
+    let mut table = Table::default();
+    for number in 0..80 {
+        let report = report(&format!("w{number:02}"), many_hooks(1000));
+        table.store(1, report, None, false, now).expect("room");
+    }
+
+    let heard = table.list_heard(now);
+    let kept: usize = heard.iter().map(|host| host.report.items.hooks.len()).sum();
+    assert!(kept * 450 <= 32 << 20);
+    assert_eq!(
+        [0, 79].map(|host| heard[host].report.items.omitted),
+        [0, 1000]
+    );
+}
+
+#[test]
+fn hooks_never_displace_the_services_and_locks_that_a_drain_waits_for() {
+    let mut service = Item::new("web", ANNOUNCED, Level::Ok);
+    service.announcer = Some(AnnouncerFacts::default());
+    let mut items = Items {
+        hooks: vec![Item::new("app", "failing", Level::Problem); 100],
+        services: vec![service],
+        locks: vec![Item::new("/locks/job", HOLDING, Level::Ok)],
+        ..Items::default()
+    };
+
+    items.shrink_to(1000);
+    assert!(items.omitted > 0);
+    assert_eq!((items.services.len(), items.locks.len()), (1, 1));
 }

@@ -12,6 +12,7 @@ use super::{
     DETAIL_BYTES_MAX, Item, Items, Level, RefusedHost, Report, UNKNOWN, clean, digest_machine_id,
 };
 use crate::fleet::rollout::advice::format_resume;
+use crate::fleet::rollout::progress::INCOMPLETE_REPORT_ADVICE;
 use crate::fleet::rollout::{ListedHost, ListedRollout, Overview, Phase};
 use crate::util::plural::counted;
 
@@ -369,7 +370,12 @@ impl Host {
         if omitted > 0 {
             let items = counted(omitted, "status does", "statuses do");
             let text = format!("{items} not fit into its report");
-            self.add_problem(Level::Warning, Check::Report, text);
+            if self.items.omitted > 0 && is_current {
+                let text = format!("{text}, so no change succeeds; {INCOMPLETE_REPORT_ADVICE}");
+                self.add_problem(Level::Problem, Check::Report, text);
+            } else {
+                self.add_problem(Level::Warning, Check::Report, text);
+            }
         }
         if is_current {
             self.add_notices(clock);

@@ -57,6 +57,7 @@ pub(crate) use progress::{HookProgress, KeyScope};
 pub(crate) use queue_status::{
     HookFacts, ListedBlocker, OUTPUT_BYTES_MAX, OutCause, QueuePlace, QueueStatus, RebootQueueing,
     RebootRequest, RolloutQuery, StepOrigin, StepOutput, StepTrust, TurnTerms, TurnWatch,
+    to_idle_interval,
 };
 pub(crate) use step::{
     Cause, Condition, DrainCommand, HostStep, Obstacle, OperatorCommand, Phase, REBOOT_LOCK,

@@ -7,6 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::Api;
 
+/// The name that stands for all hooks that did not fit into a host's report.
+pub(crate) const UNREPORTED: &str = "(unreported)";
+
+/// The remedy for a report that lacks statuses.
+pub(crate) const INCOMPLETE_REPORT_ADVICE: &str =
+    "upgrade that host and the members, or give the host fewer hooks";
+
 /// The keys that a hook watches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]

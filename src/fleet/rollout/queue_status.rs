@@ -2,6 +2,7 @@
 //! the queue for turns.
 
 use std::fmt;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -217,6 +218,16 @@ impl ListedBlocker {
             None => format!("to go on, run {command}"),
         })
     }
+}
+
+/// Returns how long an idle hook goes without repeating a request, on a host with `hook_count` such
+/// hooks. The interval is 10 minutes for up to 20 hooks. Beyond that it grows, so that the traffic
+/// of an idle host does not.
+pub(crate) fn to_idle_interval(hook_count: usize) -> Duration {
+    const INTERVAL_MIN: Duration = Duration::from_secs(600);
+    const SPACING: Duration = Duration::from_secs(30);
+
+    INTERVAL_MIN.max(SPACING * u32::try_from(hook_count).unwrap_or(u32::MAX))
 }
 
 /// A long-poll request that waits for a change of the host's status in the queue for turns.

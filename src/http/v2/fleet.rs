@@ -8,7 +8,8 @@ use hyper::header::{HeaderValue, ORIGIN};
 
 use crate::access::{Need, Principal};
 use crate::fleet::report::{
-    self, HEARTBEAT_HEADER, Heartbeat, ITEMS_BYTES_MAX, KNOWN, RefusedHost, Report, Role, WANTED,
+    self, HEARTBEAT_HEADER, Heartbeat, ITEMS_BYTES_MAX, KNOWN, LIMIT_HEADER, RefusedHost, Report,
+    Role, WANTED,
 };
 use crate::http::auth::caller::{CertifiedAdministrator, is_via_proxy};
 use crate::http::auth::denied::Denied;
@@ -73,6 +74,15 @@ pub(crate) async fn list_rendering_hooks(api: &ApiState, caller: &Principal) -> 
     reply::json(report::to_json(&hooks))
 }
 
+/// Returns the hooks against which a change cannot be checked, because their reports are incomplete.
+pub(crate) async fn list_unchecked_hooks(api: &ApiState, caller: &Principal) -> Reply {
+    let reports = &api.administration.reports;
+    reports.gather().await;
+    reply::json(report::to_json(
+        &api.service.list_unchecked_hooks(caller, reports),
+    ))
+}
+
 /// Returns the prefixes of hooks that the caller may read, with their hosts.
 pub(crate) async fn list_hook_groups(api: &ApiState, caller: &Principal) -> Reply {
     let reports = &api.administration.reports;
@@ -81,7 +91,7 @@ pub(crate) async fn list_hook_groups(api: &ApiState, caller: &Principal) -> Repl
     reply::json(report::to_json(&groups))
 }
 
-/// Stores the report in a request.
+/// Stores the report in a request, or records the heartbeat of a standby.
 pub(crate) async fn store(
     api: &ApiState,
     port: &Port,
@@ -92,6 +102,11 @@ pub(crate) async fn store(
         Ok(json) => json,
         Err(rejection) => return reply::rejected(rejection, api.index()),
     };
+    if json.is_empty() && request.headers().contains_key(HEARTBEAT_HEADER) {
+        let prove = |name: &str| find_proof_at(api, port, source, request, name);
+        return record_heartbeat(api, request, prove, reply::done());
+    }
+
     let mut report: Report = match serde_json::from_slice(&json) {
         Ok(report) => report,
         Err(error) => return reply::invalid_message(&format!("not a report: {error}")),
@@ -100,12 +115,7 @@ pub(crate) async fn store(
     let instance = read_instance(request.headers());
     let reports = &api.administration.reports;
 
-    let proof = match find_proof(source, request) {
-        Ok(Proof::Certificate) if is_peer_named(api, port, source, &report.name) => {
-            Ok(Proof::PeerCertificate)
-        }
-        other => other,
-    };
+    let proof = find_proof_at(api, port, source, request, &report.name);
     let stored =
         proof.and_then(|proof| reports.store(report::digest(&json), report, instance, proof));
     match stored {
@@ -119,6 +129,15 @@ pub(crate) fn confirm<B>(
     api: &ApiState,
     source: &Source,
     request: &Request<B>,
+    reply: Reply,
+) -> Reply {
+    record_heartbeat(api, request, |_| find_proof(source, request), reply)
+}
+
+fn record_heartbeat<B>(
+    api: &ApiState,
+    request: &Request<B>,
+    prove: impl FnOnce(&str) -> Result<Proof, ReportRefusal>,
     mut reply: Reply,
 ) -> Reply {
     let header = request.headers().get(HEARTBEAT_HEADER);
@@ -127,7 +146,7 @@ pub(crate) fn confirm<B>(
     };
     let reports = &api.administration.reports;
     let instance = read_instance(request.headers());
-    let result = match find_proof(source, request)
+    let result = match prove(&heartbeat.name)
         .and_then(|proof| reports.confirm(&heartbeat, instance, proof))
     {
         Ok(true) => Some(HeaderValue::from_static(KNOWN)),
@@ -137,6 +156,9 @@ pub(crate) fn confirm<B>(
     if let Some(result) = result {
         reply.headers_mut().insert(HEARTBEAT_HEADER, result);
     }
+    reply
+        .headers_mut()
+        .insert(LIMIT_HEADER, HeaderValue::from(ITEMS_BYTES_MAX));
     reply
 }
 
@@ -173,6 +195,22 @@ fn is_peer_named(api: &ApiState, port: &Port, source: &Source, name: &str) -> bo
 
     // With managed TLS, a handler sees only the certificates of hosts that hold the cluster's secret.
     api.service.has_managed_tls() || net::is_for_name(certificate, name)
+}
+
+/// Returns the proof of a host that reports as `name` at either port.
+fn find_proof_at<B>(
+    api: &ApiState,
+    port: &Port,
+    source: &Source,
+    request: &Request<B>,
+    name: &str,
+) -> Result<Proof, ReportRefusal> {
+    match find_proof(source, request) {
+        Ok(Proof::Certificate) if is_peer_named(api, port, source, name) => {
+            Ok(Proof::PeerCertificate)
+        }
+        other => other,
+    }
 }
 
 fn find_proof<B>(source: &Source, request: &Request<B>) -> Result<Proof, ReportRefusal> {

@@ -33,9 +33,6 @@ const LIMITS: Limits = Limits {
 /// The longest wait for a change of the drains, or for a turn.
 const WAIT_MAX: Duration = Duration::from_secs(30);
 
-/// The same with `long=true`, for a client that has another way to notice a lost request.
-const LONG_WAIT_MAX: Duration = Duration::from_secs(600);
-
 /// An endpoint of the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RecordRoute<'a> {
@@ -319,7 +316,12 @@ async fn read_own(
         .transpose();
     let turn = turn.map_err(|error| Failure::Invalid(format!("invalid turn: {error}")))?;
     let is_long = find("long").is_some_and(|long| long == "true");
-    let limit = if is_long { LONG_WAIT_MAX } else { WAIT_MAX };
+    // `long=true` is for a client that has another way to notice a lost request.
+    let limit = if is_long {
+        api.service.find_idle_interval(&host, turn.as_ref())
+    } else {
+        WAIT_MAX
+    };
 
     api.service.catch_up_with(after).await?;
     let (service, mut stop) = (Arc::clone(&api.service), api.policy.stop.clone());

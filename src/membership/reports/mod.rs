@@ -510,15 +510,18 @@ impl Reports {
     /// Locks the table, and puts the current report of this host into it.
     fn lock_current_table(&self) -> MutexGuard<'_, Table> {
         let mut table = self.lock_table();
-        if let Some(own) = self.own.as_deref().map(Reporter::report) {
+        let Some(own) = self.own.as_deref().map(Reporter::report_with_digest) else {
+            return table;
+        };
+
+        let now = Instant::now();
+        let heartbeat = Heartbeat {
+            name: own.report.name.clone(),
+            digest: own.digest,
+        };
+        if !table.confirm(&heartbeat, true, now) {
             // There is always room for a member.
-            let _ = table.store(
-                report::digest(&to_json(&own)),
-                own,
-                None,
-                true,
-                Instant::now(),
-            );
+            let _ = table.store(own.digest, Report::clone(&own.report), None, true, now);
         }
         table
     }

@@ -57,8 +57,7 @@ impl HookCache {
 }
 
 fn is_same(old: &HeardReport, new: &HeardReport) -> bool {
-    // Compare the contents if the pointers differ, because this member's own report is rebuilt each
-    // time the reports are listed.
+    // Compare the contents if the pointers differ, because a host may send the same report again.
     let has_same_report = Arc::ptr_eq(&old.report, &new.report) || old.report == new.report;
     has_same_report && old.is_silent() == new.is_silent()
 }

@@ -19,6 +19,7 @@ use crate::fleet::report::{
     FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower, Report, UP_TO_DATE,
 };
 use crate::fleet::rollout::coordinator::FOLLOWER_GRACE;
+use crate::fleet::rollout::progress::UNREPORTED;
 use crate::fleet::rollout::state::{FollowerName, FollowerPresence};
 use crate::fleet::rollout::to_service_keys;
 use crate::membership::reports::Reports;
@@ -49,7 +50,8 @@ pub(super) struct Follower {
 impl Follower {
     /// Returns whether this hook watches `key`, and has permission to read it.
     pub(super) fn follows(&self, store: &Store, api: Api, key: &str) -> bool {
-        self.facts.watches(api, key) && may_use_key(store, &self.sender, Permission::Read, api, key)
+        let may_watch = self.name.hook == UNREPORTED || self.facts.watches(api, key);
+        may_watch && may_use_key(store, &self.sender, Permission::Read, api, key)
     }
 }
 
@@ -111,6 +113,7 @@ fn find_progress(
             continue;
         };
         let mut behind = list_followers(store, &sender, &heard.report, is_behind);
+        behind.extend(find_unreported(store, &sender, &heard.report));
         behind.retain(|follower| follower.follows(store, query.api, &query.key));
 
         // If the index of the key's last change is unknown, do not wait for hooks that report being
@@ -251,4 +254,30 @@ pub(super) fn list_followers(
         });
     }
     followers
+}
+
+/// Returns a failing follower that stands for the hooks that did not fit into `report`. Those may
+/// watch any key that `sender` can read, and their confirmation would never arrive.
+pub(super) fn find_unreported(
+    store: &Store,
+    sender: &Principal,
+    report: &Report,
+) -> Option<Follower> {
+    if report.items.omitted == 0 || !store.records().own(&report.name).drains.is_empty() {
+        return None;
+    }
+
+    Some(Follower {
+        name: FollowerName {
+            host: report.name.clone(),
+            hook: UNREPORTED.to_owned(),
+        },
+        facts: FollowerFacts {
+            is_failing: true,
+            ..FollowerFacts::default()
+        },
+        is_idle: false,
+        is_running: false,
+        sender: sender.clone(),
+    })
 }

@@ -18,6 +18,8 @@ pub(crate) struct HookReports {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReportedHooks {
     pub(crate) is_silent: bool,
+    /// Whether statuses did not fit into the report. If so, a missing hook may still exist.
+    pub(crate) has_omissions: bool,
     pub(crate) hooks: BTreeMap<Group, ReportedHook>,
     /// The status of the host's `hooks-from` source, which loads hook definitions from keys.
     pub(crate) source: Option<HookSource>,

@@ -318,3 +318,53 @@ fn a_temporary_key_that_the_failed_host_has_read_is_a_suspect_unless_it_is_an_an
         assert_eq!(site.undone.contains(&change), is_undone, "{key} {index}");
     }
 }
+
+fn set_omissions(site: &mut Site, host: &str, has_omissions: bool) {
+    let report = site.hook_reports.hosts.entry(host.to_owned()).or_default();
+    report.has_omissions = has_omissions;
+}
+
+#[test]
+fn an_incomplete_report_fails_a_change_without_undoing_it() {
+    for is_incomplete_before in [true, false] {
+        let mut site = Site::new(6, "a");
+        set_omissions(&mut site, "full", is_incomplete_before);
+        let change = site.write("port", 2);
+        site.wait(1);
+
+        set_omissions(&mut site, "full", true);
+        site.update("a", 2);
+        site.wait(30);
+        assert_eq!(site.outcome(change), "failed");
+        assert!(site.undone.is_empty());
+
+        site.drain("full", Cause::Operator, true);
+        let next = site.write("port", 3);
+        site.update("a", 3);
+        assert_eq!(site.outcome(next), "succeeded");
+    }
+}
+
+#[test]
+fn a_change_waits_for_a_hook_that_only_a_later_report_has_room_for() {
+    let mut site = Site::new(6, "a");
+    set_omissions(&mut site, "full", true);
+    let change = site.write("port", 2);
+    site.update("a", 2);
+
+    set_omissions(&mut site, "full", false);
+    for (applied, outcome) in [(1, "in progress"), (2, "succeeded")] {
+        let late = group("late");
+        let report = site.hook_reports.hosts.get_mut("full").expect("a report");
+        let progress = &mut report.hooks.entry(late.clone()).or_default().progress;
+        progress.applied = applied;
+        progress.scope = KeyScope {
+            api: late.api,
+            keys: vec![late.key],
+            recursive: true,
+        };
+
+        site.wait(30);
+        assert_eq!(site.outcome(change), outcome);
+    }
+}

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -23,7 +24,11 @@ const REQUESTS_MAX: usize = 1024;
 /// The watches and cached keys of this process's hooks. Hooks that watch the same set of keys share
 /// one `Feed`.
 #[derive(Default)]
-pub(crate) struct Feeds(RefCell<BTreeMap<Vec<Subject>, Weak<Feed>>>);
+pub(crate) struct Feeds {
+    by_subjects: RefCell<BTreeMap<Vec<Subject>, Weak<Feed>>>,
+    /// The number of running feeds.
+    count: Arc<AtomicUsize>,
+}
 
 /// A handle to a background task that reads and watches a set of keys for all hooks that use those
 /// keys. The task ends when the last hook drops the handle.
@@ -31,15 +36,20 @@ pub(crate) struct Feed {
     pub(crate) state: watch::Receiver<FeedState>,
     requests: mpsc::Sender<TreeRequest>,
     task: JoinHandle<()>,
+    count: Arc<AtomicUsize>,
 }
 
 impl Feeds {
     /// Returns the `Feed` for the keys in `subjects`. Starts the feed if no hook uses it yet.
     pub(crate) fn subscribe(&self, client: &Arc<Client>, subjects: &[Subject]) -> Rc<Feed> {
-        let mut feeds = self.0.borrow_mut();
+        let mut feeds = self.by_subjects.borrow_mut();
         let known = feeds.entry(subjects.to_vec()).or_default();
         known.upgrade().unwrap_or_else(|| {
-            let feed = Rc::new(Feed::start(Arc::clone(client), subjects.to_vec()));
+            let feed = Rc::new(Feed::start(
+                Arc::clone(client),
+                subjects.to_vec(),
+                Arc::clone(&self.count),
+            ));
             *known = Rc::downgrade(&feed);
             feed
         })
@@ -47,14 +57,16 @@ impl Feeds {
 }
 
 impl Feed {
-    fn start(client: Arc<Client>, subjects: Vec<Subject>) -> Self {
+    fn start(client: Arc<Client>, subjects: Vec<Subject>, count: Arc<AtomicUsize>) -> Self {
+        count.fetch_add(1, Ordering::Relaxed);
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
         let (sender, state) = watch::channel(FeedState::default());
-        let follower = Follower::new(client, subjects, sender, queue);
+        let follower = Follower::new(client, subjects, sender, queue, Arc::clone(&count));
         Self {
             state,
             requests,
             task: tokio::spawn(follower.run()),
+            count,
         }
     }
 
@@ -89,5 +101,6 @@ impl Feed {
 impl Drop for Feed {
     fn drop(&mut self) {
         self.task.abort();
+        self.count.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -7,6 +7,7 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures_util::future::select_all;
@@ -23,17 +24,11 @@ use crate::agent::hook::watch::{Changes, Update, Watch, to_v2};
 use crate::client::Client;
 use crate::client::watch::{fetch_progress, fetch_status};
 use crate::cluster::Address;
+use crate::fleet::rollout::to_idle_interval;
 use crate::util::backoff::{Backoff, jitter};
 
 /// The backoff for restarting the watches after an error.
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3));
-
-/// The interval at which all watched v2 keys are reread. This catches two changes for which the
-/// hook gets no event:
-///
-/// - The implicit creation of a directory when a hidden key is written in it.
-/// - The removal of a directory that the hook may only partly read.
-const LIST_EVERY: Duration = Duration::from_secs(600);
 
 /// A hook's request for a snapshot of its watched keys.
 pub(crate) struct TreeRequest {
@@ -93,7 +88,14 @@ pub(crate) struct Follower {
     /// snapshot of the keys. If the watches miss the deadline, the keys are reread from the
     /// cluster.
     settle_by: Instant,
+    /// The time at which all watched v2 keys are reread. This catches two changes for which the
+    /// hook gets no event:
+    ///
+    /// - The implicit creation of a directory when a hidden key is written in it.
+    /// - The removal of a directory that the hook may only partly read.
     list_at: Instant,
+    /// The number of feeds in this process, which determines the interval between those reads.
+    feed_count: Arc<AtomicUsize>,
 }
 
 /// The state of synchronization between the local copy of the keys and the cluster.
@@ -113,8 +115,10 @@ impl Follower {
         subjects: Vec<Subject>,
         state: watch::Sender<FeedState>,
         queue: mpsc::Receiver<TreeRequest>,
+        feed_count: Arc<AtomicUsize>,
     ) -> Self {
         Self {
+            feed_count,
             replica: Replica::new(&subjects),
             client,
             subjects,
@@ -303,7 +307,7 @@ impl Follower {
         if let Some(index) = self.replica.replace(trees) {
             self.note_overtaken(index);
         }
-        self.list_at = Instant::now() + LIST_EVERY;
+        self.list_at = Instant::now() + to_idle_interval(self.feed_count.load(Ordering::Relaxed));
         self.serve();
         Ok(())
     }

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use crate::fleet::hook_source::{HookSource, RejectedHook, Rejection, SOURCE_NAME};
 use crate::fleet::rollout::coordinator::hook_reports::{HookReports, ReportedHook, ReportedHooks};
 use crate::fleet::rollout::coordinator::listing::find_service_fault;
+use crate::fleet::rollout::progress::INCOMPLETE_REPORT_ADVICE;
 use crate::fleet::rollout::state::{
     Availability, ChangeRecord, FleetState, Health, Participant, ParticipantState, Rollout,
 };
@@ -219,6 +220,10 @@ impl<'a> KnownHook<'a> {
             return self.rate_load(source, since);
         }
         let Some(progress) = self.progress() else {
+            if report.has_omissions && !report.is_silent {
+                let reason = format!("its host's report is incomplete; {INCOMPLETE_REPORT_ADVICE}");
+                return self.because(HookStage::Unable, &reason);
+            }
             return self.at(HookStage::Removed);
         };
 

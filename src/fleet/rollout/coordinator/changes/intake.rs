@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 
 use super::hooks::FleetHooks;
+use super::sources::may_lack_loads;
 use super::trials;
+use super::unreported::covers_unreported;
 use crate::fleet::rollout::coordinator::history::KeyChange;
 use crate::fleet::rollout::coordinator::observations::Observations;
 use crate::fleet::rollout::coordinator::pauses;
@@ -82,13 +84,18 @@ pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
     drop_old_records(state);
 }
 
-/// Recomputes which hooks an unfinished change affects, if some hosts had not yet reported their
-/// hooks when the change was recorded.
+/// Recomputes which hooks an unfinished change affects, if its record may lack some. For example,
+/// hosts may not have reported their hooks when the change was recorded.
 fn complete_coverage(state: &mut FleetState, fleet: FleetHooks<'_>, observed: &Observations<'_>) {
     let incomplete = fleet
         .state
         .list_changes_in_progress()
-        .filter(|(_, record)| record.lacks_reports);
+        .filter(|(_, record)| {
+            record.lacks_reports
+                || fleet.has_unreported()
+                || covers_unreported(record)
+                || may_lack_loads(record)
+        });
 
     for (&id, record) in incomplete {
         let change = observed.history.find_change(id).unwrap_or_default();
@@ -112,6 +119,7 @@ fn cover_hooks(
         }
     }
     fleet.cover_loads(&mut record, change);
+    fleet.cover_unreported(&mut record, change.api);
     record.lacks_reports = fleet.reports.is_incomplete;
     trials::observe(&mut record, fleet);
 

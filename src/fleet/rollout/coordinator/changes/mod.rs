@@ -3,6 +3,7 @@
 //!
 //! - `intake` reads new changes from the history, and records which hooks watch their keys.
 //! - `sources` handles changes that modify hook definitions.
+//! - `unreported` handles the hooks that did not fit into a host's report.
 //! - `hooks` determines each hook's progress.
 //! - `trials` remembers each hook's earlier attempts.
 //! - `baseline` tracks the last version of the keys that succeeded on all hosts.
@@ -17,6 +18,7 @@ mod open;
 mod sources;
 mod suspects;
 mod trials;
+mod unreported;
 mod verdict;
 
 pub(crate) use self::hooks::FleetHooks;

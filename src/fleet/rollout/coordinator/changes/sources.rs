@@ -5,15 +5,17 @@
 //! 1. It loads the definition. This step is tracked as if it were a hook named [`SOURCE_NAME`].
 //! 2. It runs the hook. This step is tracked once the host reports that it has loaded the hook.
 
+use std::collections::BTreeSet;
+
 use super::hooks::FleetHooks;
 use crate::fleet::hook_source::{HookSource, SOURCE_NAME};
 use crate::fleet::rollout::coordinator::history::KeyChange;
 use crate::fleet::rollout::state::ChangeRecord;
 use crate::fleet::rollout::{Group, HookResult, KeyScope};
 
-/// The maximum number of hook definitions that a change waits for each host to load. The limit
-/// keeps the change's record small even if a `hooks-from` prefix holds many keys that are not
-/// hooks.
+/// The maximum number of keys that a change waits for each host to load, beside those that the host
+/// reports as hooks. The limit keeps the change's record small even if a `hooks-from` prefix holds
+/// many keys that are not hooks.
 const LOADS_MAX: usize = 256;
 
 impl<'a> FleetHooks<'a> {
@@ -62,8 +64,14 @@ impl<'a> FleetHooks<'a> {
                 .keys
                 .keys()
                 .filter(|key| scope.watches(change.api, key));
-            for key in keys.take(LOADS_MAX) {
-                record.cover(&to_load(source, key), host);
+            let loaded = self.reports.hosts[host].hook_keys.values();
+            let rejected = source.rejected.iter().map(|hook| &hook.key);
+            let definitions = BTreeSet::from_iter(loaded.chain(rejected));
+
+            for (position, key) in keys.enumerate() {
+                if position < LOADS_MAX || definitions.contains(key) {
+                    record.cover(&to_load(source, key), host);
+                }
             }
         }
     }
@@ -101,6 +109,15 @@ impl<'a> FleetHooks<'a> {
         let hosts = self.reports.hosts.iter();
         hosts.filter_map(|(host, report)| Some((host, report.source.as_ref()?)))
     }
+}
+
+/// Returns whether the change may define further hooks, which are known only once a host reports them.
+pub(super) fn may_lack_loads(record: &ChangeRecord) -> bool {
+    let loads = record
+        .covered
+        .iter()
+        .filter(|covered| covered.group.hook == SOURCE_NAME);
+    loads.count() >= LOADS_MAX
 }
 
 fn to_load(source: &HookSource, key: &str) -> Group {

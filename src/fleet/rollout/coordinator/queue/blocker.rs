@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use crate::fleet::rollout::progress::{INCOMPLETE_REPORT_ADVICE, UNREPORTED};
 use crate::fleet::rollout::state::{FollowerName, Health, SetAside};
 use crate::fleet::rollout::{ListedBlocker, Obstacle, OutCause};
 
@@ -174,6 +175,11 @@ impl fmt::Display for Blocker {
                 describe_health(host, &format!("/{key}"), *health)
             ),
 
+            Self::FailingFollower { follower, key } if follower.hook == UNREPORTED => write!(
+                f,
+                "the report of {} is incomplete, and may lack a follower of /{key}; {INCOMPLETE_REPORT_ADVICE}",
+                follower.host
+            ),
             Self::FailingFollower { follower, key } => write!(
                 f,
                 "{follower} is failing, and would keep sending traffic to /{key}"

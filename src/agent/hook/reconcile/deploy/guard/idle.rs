@@ -12,11 +12,10 @@ use super::Guard;
 use crate::agent::hook::sleep_until;
 use crate::agent::services::list_reported;
 use crate::client::report::read_own_report;
-use crate::fleet::rollout::{Gap, QueueStatus};
+use crate::fleet::rollout::{Gap, QueueStatus, to_idle_interval};
 
-/// The timeout of an idle hook's long poll. It is just above the 10 minutes after which a member
-/// ends the poll itself.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(605);
+/// The time by which the timeout of an idle hook's long poll exceeds the member's own limit.
+const WATCH_MARGIN: Duration = Duration::from_secs(5);
 
 /// The interval for checking whether this host's services have changed since the hook last reported them.
 const SERVICES_INTERVAL: Duration = Duration::from_secs(30);
@@ -95,7 +94,8 @@ impl Guard {
             .client
             .watch_idle_turn(&registration.group, &known);
 
-        match timeout(WATCH_TIMEOUT, Box::pin(watching)).await {
+        let limit = to_idle_interval(self.notify.count_hooks()) + WATCH_MARGIN;
+        match timeout(limit, Box::pin(watching)).await {
             Ok(Ok(queue_status)) if queue_status.differs_from(&known) => {
                 Wakeup::StatusChanged(Box::new(queue_status))
             }

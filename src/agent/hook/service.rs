@@ -1,5 +1,6 @@
 //! The supervisor that runs `exec-watch` or a directory of hooks, and restarts a hook when its definition changes.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -164,6 +165,7 @@ async fn report_removed(set: &HookSet, client: &Arc<Client>) {
 struct RunningHook {
     hook: Hook,
     stage: watch::Sender<Stage>,
+    is_rolling_back: Rc<Cell<bool>>,
     /// The new version of the hook, which starts when the running version has ended.
     next: Option<LoadedHook>,
     has_ended: bool,
@@ -189,7 +191,13 @@ impl RunningHook {
         // This applies only to state hooks that are defined in a key.
         let must_finish = self.hook.source.is_some() && self.hook.is_by_state() && !can_hand_over;
 
-        let stage = if must_finish {
+        // Let a rollback finish, because the next version would restart the service again. But a
+        // local hook rolls back with its present commands, so their correction must not wait.
+        let is_correction = self.hook.source.is_none()
+            && next.is_some_and(|next| !has_same_commands(&self.hook, next));
+        let finishes_rollback = self.is_rolling_back.get() && !is_correction;
+
+        let stage = if must_finish || finishes_rollback {
             Stage::Retiring
         } else {
             Stage::Stopping
@@ -198,6 +206,13 @@ impl RunningHook {
             self.stage.send_replace(stage);
         }
     }
+}
+
+fn has_same_commands(old: &Hook, new: &Hook) -> bool {
+    old.words == new.words
+        && old.verify == new.verify
+        && old.user == new.user
+        && old.environment == new.environment
 }
 
 struct Service {
@@ -381,6 +396,7 @@ impl Service {
         } else {
             &self.connection
         };
+        let is_rolling_back = Rc::default();
         let task = HookTask {
             name: name.to_owned(),
             plan,
@@ -390,6 +406,7 @@ impl Service {
             state: self.set.state.clone(),
             connection: connection.clone(),
             stage,
+            is_rolling_back: Rc::clone(&is_rolling_back),
             notify: Rc::clone(&self.notify),
             leaving: Rc::clone(&self.leaving),
             print: self.print,
@@ -399,6 +416,7 @@ impl Service {
         let running = RunningHook {
             hook,
             stage: sender,
+            is_rolling_back,
             next: None,
             has_ended: false,
             is_removed: false,

@@ -1,5 +1,6 @@
 //! The task that runs one hook and restarts it after an error.
 
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -46,6 +47,8 @@ pub(super) struct HookTask {
     pub(super) state: PathBuf,
     pub(super) connection: Connection,
     pub(super) stage: watch::Receiver<Stage>,
+    /// Whether the first rollback of a failed change is due or running. The hook sets this.
+    pub(super) is_rolling_back: Rc<Cell<bool>>,
     pub(super) notify: Rc<Notify>,
     /// A wakeup for the background task that unregisters this host from obsolete rollouts.
     pub(super) leaving: Rc<tokio::sync::Notify>,
@@ -88,7 +91,17 @@ impl HookTask {
             HookPlan::Events(plan) => run(plan, client, stage, notify, self.print).await,
             HookPlan::State(plan) => {
                 let feed = feeds.subscribe(&client, &plan.watched_subjects());
-                reconcile::run(*plan, feed, client, stage, notify, self.print).await
+                let is_rolling_back = Rc::clone(&self.is_rolling_back);
+                reconcile::run(
+                    *plan,
+                    feed,
+                    client,
+                    stage,
+                    notify,
+                    is_rolling_back,
+                    self.print,
+                )
+                .await
             }
         }
     }

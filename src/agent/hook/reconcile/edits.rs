@@ -6,8 +6,19 @@
 use super::digest::digest;
 use super::plan::StatePlan;
 use super::storage::record::NO_VERIFY;
+use crate::agent::rollout::evidence::Definition;
 
 impl StatePlan {
+    pub(super) fn to_definition(&self) -> Definition {
+        Definition {
+            commands: self.digest_commands(),
+            checks: self.digest_checks(),
+            limits: self.limits(),
+            has_verify: self.verify.is_some(),
+            rolls_back: self.rolls_back,
+        }
+    }
+
     /// Returns a digest that identifies the change being attempted. It combines `rendered`, the
     /// digest of the rendered files, with the settings that affect success, such as the command.
     pub(super) fn digest_try(&self, rendered: &str) -> String {
@@ -51,15 +62,23 @@ impl StatePlan {
     /// Returns a digest of the hook's command, checks, environment and user. It is used to detect
     /// that they were edited since they last succeeded.
     pub(super) fn digest_commands(&self) -> String {
+        let words = self.spec.words.iter();
+        self.digest_with_checks(
+            words
+                .map(|word| word.to_string_lossy().into_owned())
+                .collect(),
+        )
+    }
+
+    /// Returns a digest of the hook's checks, environment and user.
+    fn digest_checks(&self) -> String {
+        self.digest_with_checks(Vec::new())
+    }
+
+    fn digest_with_checks(&self, mut parts: Vec<String>) -> String {
         let file_checks = self.files.iter().filter_map(|file| file.check.as_ref());
         let variables = self.hook.environment.iter();
 
-        let mut parts = Vec::from_iter(
-            self.spec
-                .words
-                .iter()
-                .map(|word| word.to_string_lossy().into_owned()),
-        );
         parts.extend(file_checks.flat_map(|check| check.command("path")));
         parts.extend(self.hook.files.check.iter().flatten().cloned());
         parts.extend(variables.map(|(name, value)| format!("{name}={value}")));

@@ -20,6 +20,7 @@ use crate::agent::hook::schema::template::{Check, Template, TemplateText};
 use crate::agent::hook::subject::Subject;
 use crate::agent::hook::user::{self, UserError};
 use crate::agent::rollout::Options;
+use crate::agent::rollout::evidence::Limits;
 use crate::host::atomic_file::Owner;
 
 /// The file name extension of the empty marker file that `hook retry` creates to request another
@@ -201,6 +202,21 @@ impl StatePlan {
             .verify_timeout
             .or(self.spec.timeout)
             .unwrap_or_default()
+    }
+
+    pub(super) fn limits(&self) -> Limits {
+        Limits {
+            command: self.spec.timeout.unwrap_or_default(),
+            verify: self.verify_timeout(),
+        }
+    }
+
+    pub(super) fn set_limits(&mut self, limits: Limits) {
+        Arc::make_mut(&mut self.spec).timeout = Some(limits.command);
+        Arc::make_mut(&mut self.hook).turn.verify_timeout = Some(limits.verify);
+        if let Some(verify) = &mut self.verify {
+            verify.timeout = Some(limits.verify);
+        }
     }
 
     pub(super) fn options(&self) -> Options {

@@ -1,7 +1,7 @@
 //! Runs one state hook. When the watched keys change, the `schedule` module decides when to render
 //! the templates. The `guard` module then installs the rendered files and runs the hook's command.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::fs::File;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -82,6 +82,7 @@ pub(in crate::agent::hook) async fn run(
     client: Arc<Client>,
     stage: watch::Receiver<Stage>,
     notify: Rc<Notify>,
+    is_rolling_back: Rc<Cell<bool>>,
     print: PrintLine,
 ) -> Result<u8, RunError> {
     notify.update(&plan.name, |status| {
@@ -129,6 +130,16 @@ pub(in crate::agent::hook) async fn run(
     for warning in run.plan.warnings() {
         run.print(&format!("warning: {warning}"));
     }
+    if run
+        .record
+        .evidence
+        .has_doubtful_limit(&run.plan.to_definition())
+    {
+        run.print(
+            "warning: a time limit is shorter than its step took in the last change; check `timeout` and `verify-timeout`",
+        );
+    }
+
     // Lock the output files now, so that if two hooks write the same file, the hook that starts
     // first wins. Ignore a conflict here, because each rendering retries the locks and reports any
     // conflict.
@@ -155,6 +166,7 @@ pub(in crate::agent::hook) async fn run(
         registration,
         run.targets.subscribe(),
         run.probe.clone(),
+        is_rolling_back,
     );
 
     let own_writes = guard.own_writes.subscribe();

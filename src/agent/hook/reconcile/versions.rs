@@ -18,18 +18,8 @@ use crate::agent::hook::schema::file::Hook;
 use crate::agent::hook::schema::template::Template;
 use crate::agent::hook::subject::Subject;
 use crate::agent::hook::v3::Warnings;
+use crate::agent::rollout::evidence::UntriedSteps;
 use crate::client::Client;
-
-/// The steps that must run to test an edited hook definition, even if the edit changes no rendered
-/// file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum UntriedSteps {
-    None,
-    /// The `check` commands and `verify`, which do not disrupt the service.
-    Checks,
-    /// All steps: the `check` commands, the hook's `command`, and `verify`.
-    Command,
-}
 
 impl StatePlan {
     /// Returns the keys to watch. If the hook is defined in a key, that key is included, unless
@@ -152,18 +142,17 @@ impl StatePlan {
     /// Returns the settings to use for a rollback. If the hook's definition was edited, the command
     /// and `verify` come from the last definition that succeeded. The output paths always come from
     /// the current definition.
-    pub(super) fn for_rollback(self: &Arc<Self>, record: &RenderRecord) -> Arc<Self> {
-        let Some(previous) = self.find_previous(record) else {
-            return Arc::clone(self);
-        };
+    pub(super) fn for_rollback(&self, record: &RenderRecord) -> Arc<Self> {
+        let mut plan = self.clone();
+        if let Some(previous) = self.find_previous(record) {
+            plan.spec = Arc::clone(&previous.spec);
+            plan.verify.clone_from(&previous.verify);
+            plan.hook = Arc::clone(&previous.hook);
+            plan.previous = None;
+        }
 
-        Arc::new(Self {
-            spec: Arc::clone(&previous.spec),
-            verify: previous.verify.clone(),
-            hook: Arc::clone(&previous.hook),
-            previous: None,
-            ..Self::clone(self)
-        })
+        plan.set_limits(record.evidence.to_rollback_limits(plan.limits()));
+        Arc::new(plan)
     }
 
     /// Returns which steps (checks or command) must run to test a new or edited hook definition,
@@ -174,7 +163,10 @@ impl StatePlan {
         }
 
         match record.hook.as_ref().map(|passed| passed.parse()) {
-            Some(Ok(passed)) => compare(&passed, &self.hook),
+            Some(Ok(passed)) => {
+                let limit_test = record.evidence.find_limit_test(&self.to_definition());
+                compare(&passed, &self.hook).max(limit_test)
+            }
             Some(Err(_)) => UntriedSteps::Command,
             // No definition of this hook has succeeded here yet, so force only its checks. Forcing
             // its command could restart a service whose files are already up to date.

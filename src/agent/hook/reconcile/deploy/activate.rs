@@ -20,6 +20,7 @@ use crate::agent::hook::reconcile::storage::drift::is_left_alone;
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
 use crate::agent::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::agent::hook::shutdown::Stage;
+use crate::agent::rollout::evidence::Durations;
 use crate::agent::rollout::turn::{
     AffectedService, Delay, Turn, TurnAction, TurnEnd, TurnPhase, TurnPlan,
 };
@@ -87,6 +88,9 @@ pub(crate) struct Activation {
     /// The outcome and output of the last failed command or `verify`. A success clears it.
     failure: Option<(Outcome, String)>,
     has_newer_files: bool,
+    /// The time that the steps have taken, or `None` if the turn does not run the command.
+    pub(crate) durations: Option<Durations>,
+    command_ended_at: Instant,
     delay: Option<Delay>,
     /// The time at which to log `delay`, if the turn is still delayed by then.
     log_at: Option<Instant>,
@@ -99,6 +103,25 @@ impl Activation {
             self.turn.phase(),
             TurnPhase::Verifying | TurnPhase::Returning
         )
+    }
+
+    /// Records the time of the process that has just succeeded.
+    fn note_duration(&mut self) {
+        let Some(durations) = &mut self.durations else {
+            return;
+        };
+
+        let elapsed = self.process.started_at.elapsed();
+        if self.turn.phase() == TurnPhase::Command {
+            durations.command = elapsed;
+            self.command_ended_at = Instant::now();
+            return;
+        }
+
+        durations.verify = elapsed;
+        if durations.startup.is_zero() {
+            durations.startup = self.command_ended_at.elapsed();
+        }
     }
 
     async fn decide(&mut self, plan: &StatePlan, record: &RenderRecord) -> TurnAction {
@@ -160,6 +183,8 @@ impl Attempt {
             service_lock: None,
             failure: None,
             has_newer_files: false,
+            durations: (!is_resumed).then(Durations::default),
+            command_ended_at: Instant::now(),
             delay: None,
             log_at: None,
         });
@@ -340,6 +365,7 @@ impl Attempt {
         activation.turn.finished(outcome.is_success());
         if outcome.is_success() {
             activation.failure = None;
+            activation.note_duration();
             return;
         }
 

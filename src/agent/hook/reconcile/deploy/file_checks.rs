@@ -54,6 +54,12 @@ impl Attempt {
         Ok(())
     }
 
+    /// Returns whether `change` has run the `check` of every template that has one.
+    pub(crate) fn has_checked_every_file(&self, change: &Change) -> bool {
+        let mut checked = self.plan.files.iter().filter(|file| file.check.is_some());
+        checked.all(|file| change.new.iter().any(|new| new.dest == file.dest))
+    }
+
     /// Runs the templates' `check` commands on copies of the files that `change` does not touch.
     /// This is needed after an edit of the hook, which may have added or changed checks.
     pub(crate) async fn check_unchanged(

@@ -5,7 +5,7 @@
 //! instead, because it may need to pause the countdown, as during a cluster outage.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -27,6 +27,7 @@ pub(crate) struct TurnProcess {
     /// the timeout by calling `time_out`.
     limit: Duration,
     is_timed_out: bool,
+    pub(crate) started_at: Instant,
 }
 
 impl TurnProcess {
@@ -36,6 +37,7 @@ impl TurnProcess {
             stage: watch::Sender::new(Stage::Running),
             limit: Duration::ZERO,
             is_timed_out: false,
+            started_at: Instant::now(),
         }
     }
 

@@ -13,7 +13,7 @@ use crate::agent::hook::reconcile::rendering::prepare::Prepared;
 use crate::agent::hook::reconcile::storage::drift::is_left_alone;
 use crate::agent::hook::reconcile::storage::good::FileSet;
 use crate::agent::hook::reconcile::storage::unchecked::{has_unchecked_files, restore_old_files};
-use crate::agent::hook::reconcile::versions::UntriedSteps;
+use crate::agent::rollout::evidence::UntriedSteps;
 
 /// The result of comparing the files on disk with the newly rendered files.
 #[derive(Clone, Copy, Debug, Default)]
@@ -144,6 +144,10 @@ impl Attempt {
 
         // Run the check before withdrawing the services, so that invalid files cause no downtime.
         Box::pin(self.check_together(&mut change)).await?;
+        let definition = self.plan.to_definition();
+        if self.has_checked_every_file(&change) {
+            self.record.evidence.note_checks(&definition);
+        }
 
         // Skip the command if it already ran before the hook was interrupted, provided that
         // `verify` (if any) passes. Otherwise a command that reboots the host would run again after
@@ -170,6 +174,11 @@ impl Attempt {
                 let _ = self.save().await;
             }
             result?;
+            if activation.durations.is_some() {
+                self.record
+                    .evidence
+                    .note_change(&definition, activation.durations);
+            }
         }
 
         match self.pass(change, files).await {
@@ -386,6 +395,13 @@ impl Attempt {
         let present = self.use_rollback_plan();
         let result = self.return_to_good_files(terms).await;
         self.plan = present;
+
+        let has_run_own_command = self.plan.find_previous(&self.record).is_none();
+        if result.is_ok() && has_run_own_command && !terms.skips_verify {
+            self.record
+                .evidence
+                .note_rollback(&self.plan.to_definition());
+        }
         result
     }
 

@@ -14,6 +14,7 @@ use crate::agent::hook::reconcile::plan::{RETRY, StatePlan};
 use crate::agent::hook::schema::directory::check_private_file;
 use crate::agent::hook::schema::file::KeySource;
 use crate::agent::rollout::Progress;
+use crate::agent::rollout::evidence::Evidence;
 use crate::agent::services::LocalService;
 use crate::fleet::rollout::Phase;
 use crate::host::atomic_file;
@@ -21,7 +22,7 @@ use crate::host::atomic_file;
 /// The newest version of the state file's format.
 const FORMAT: u32 = 2;
 
-/// The value that `RenderRecord::verified` stores in place of a digest if the hook has no `verify`
+/// The value that `Evidence::verified` stores in place of a digest if the hook has no `verify`
 /// command.
 pub(crate) const NO_VERIFY: &str = "none";
 
@@ -69,18 +70,9 @@ pub(crate) struct RenderRecord {
     /// The last external change to each output file. Release 0.3.0 ignores this field.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) drift: BTreeMap<PathBuf, ForeignChange>,
-    /// The digest of the `verify` command that last passed, used to detect an edit of that command.
-    /// Releases older than 0.4.0 ignore this field.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) verified: Option<String>,
-    /// The digest of the hook file and its local templates when they were last applied
-    /// successfully, used to detect an edit. Releases older than 0.4.0 ignore this field.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) sources: Option<String>,
-    /// The digest of the hook's command and checks at their last successful run. Releases older
-    /// than 0.4.0 ignore this field.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) commands: Option<String>,
+    /// The settings that have passed on this host. Older releases ignore the fields that they lack.
+    #[serde(flatten)]
+    pub(crate) evidence: Evidence,
     /// The hook definition that last succeeded, if the hook is defined in a key. Releases older
     /// than 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -149,7 +141,7 @@ impl RenderRecord {
         // that had no `verify`. Store that fact, so that the hook notices if `verify` has since
         // been added.
         if self.format.is_none() && plan.is_guarded() {
-            self.verified = Some(NO_VERIFY.to_owned());
+            self.evidence.verified = Some(NO_VERIFY.to_owned());
         }
         self.format = plan.is_guarded().then_some(FORMAT);
 
@@ -166,6 +158,9 @@ impl RenderRecord {
         if !self.is_command_pending && matches!(self.progress, Some(Progress::Changing(_))) {
             self.progress = Some(Progress::Settled);
         }
+
+        let accepted = plan.find_previous(self).unwrap_or(plan).limits();
+        self.evidence.complete(&plan.to_definition(), accepted);
 
         if plan.at_once.is_none() {
             self.services.clear();
@@ -282,6 +277,10 @@ impl RecordFile {
                 key: String::from(key),
                 is_command_pending: record.is_command_pending,
                 working: record.working,
+                evidence: Evidence {
+                    limits: record.evidence.limits,
+                    ..Evidence::default()
+                },
                 progress: if record.is_command_pending {
                     record.progress
                 } else {
@@ -339,7 +338,8 @@ mod tests {
         let second = include_str!("../../../../../tests/data/hook-state/format-2.rendered");
         let services = include_str!("../../../../../tests/data/hook-state/services.rendered");
         let drift = include_str!("../../../../../tests/data/hook-state/drift.rendered");
-        for text in [first, drift, services]
+        let limits = include_str!("../../../../../tests/data/hook-state/limits.rendered");
+        for text in [first, drift, services, limits]
             .into_iter()
             .chain(second.split_inclusive('\n'))
         {

@@ -32,7 +32,7 @@ impl EditedVerify {
         // Two kinds of hook need no test run. A hook that is not guarded has no `verify`. A hook
         // that is defined in a key tests an edited `verify` during its turn instead.
         if !plan.is_guarded() || plan.hook.source.is_some() {
-            record.verified = None;
+            record.evidence.verified = None;
             return None;
         }
 
@@ -40,11 +40,12 @@ impl EditedVerify {
         // digest, assume that the command is unchanged, so that an upgrade alone does not run it.
         let present = plan.digest_verify();
         let is_edited = record
+            .evidence
             .verified
             .as_ref()
             .is_some_and(|passed| *passed != present);
         if !is_edited || plan.verify.is_none() || record.has_never_passed() {
-            record.verified = Some(present);
+            record.evidence.verified = Some(present);
             return None;
         }
 
@@ -115,7 +116,7 @@ impl Guard {
     /// `verify` was not edited.
     pub(super) async fn accept_verify(&mut self) {
         if self.edited_verify.take().is_some() {
-            self.attempt.record.verified = Some(self.attempt.plan.digest_verify());
+            self.attempt.record.evidence.verified = Some(self.attempt.plan.digest_verify());
             // Ignore a failed save, because the only consequence is that `verify` runs again at the
             // next start.
             let _ = self.attempt.save().await;

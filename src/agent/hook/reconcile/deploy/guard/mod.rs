@@ -11,7 +11,7 @@ mod repair;
 mod show;
 mod turn;
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::fs::File;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
@@ -33,6 +33,7 @@ use crate::agent::hook::reconcile::storage::registration::Registration;
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::sleep_until;
 use crate::agent::hook::status::{self, HookStatus};
+use crate::agent::rollout::evidence::Definition;
 use crate::agent::rollout::{Action, Machine, Outcome, Progress, Status, Target};
 use crate::fleet::rollout::{RolloutStep, View};
 
@@ -52,6 +53,9 @@ const STRANDED_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) struct Guard {
     machine: Machine,
     attempt: Attempt,
+    definition: Definition,
+    /// Tells the hook service whether a rollback must finish before the hook is replaced.
+    is_rolling_back: Rc<Cell<bool>>,
     notify: Rc<Notify>,
     claims: Rc<OnceCell<Vec<File>>>,
     /// The metadata of the output files as the hook's last change left them. It is used to tell the
@@ -107,12 +111,15 @@ impl Guard {
         registration: Option<Registration>,
         targets: watch::Receiver<Option<Prepared>>,
         probe: watch::Sender<u64>,
+        is_rolling_back: Rc<Cell<bool>>,
     ) -> Self {
         let progress = attempt.record.progress.clone().unwrap_or_default();
         let mut guard = Self {
             machine: Machine::new(attempt.plan.options(), progress),
             began_without_files: attempt.plan.signature_of_files().contains(&None),
             owes_command: false,
+            definition: attempt.plan.to_definition(),
+            is_rolling_back,
             turn: TurnContext::new(&attempt.plan),
             cause: CauseContext::new(),
             edited_verify: EditedVerify::detect(&attempt.plan, &mut attempt.record),
@@ -188,6 +195,10 @@ impl Guard {
             self.note_passed_sources().await;
 
             let mut action = self.machine.next(Instant::now());
+            let failure = self.machine.find_failure();
+            self.is_rolling_back
+                .set(failure.is_some_and(|failure| failure.is_rolling_back));
+
             let asks_for_turn = matches!(&action, Action::Send(request) if matches!(request.step, RolloutStep::Ask { .. }));
             if asks_for_turn {
                 if self.is_stale(&feed.borrow()) {

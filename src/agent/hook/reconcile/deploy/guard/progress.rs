@@ -11,7 +11,7 @@ impl Guard {
     pub(super) fn show_progress(&self) {
         let record = &self.attempt.record;
         let present = &self.turn.sources.digest;
-        let is_edited = match &record.sources {
+        let is_edited = match &record.evidence.sources {
             Some(passed) => !present.is_empty() && passed != present,
             None => record.has_never_passed(),
         };
@@ -19,10 +19,8 @@ impl Guard {
         // Report the hook as edited until its new commands have succeeded once. They first run at
         // the next key change. If they fail then, the coordinator must suspect the edit as well as
         // the key change.
-        let has_untried_commands = record
-            .commands
-            .as_ref()
-            .is_some_and(|passed| *passed != self.attempt.plan.digest_commands());
+        let has_untried_commands = record.evidence.has_untried_commands(&self.definition)
+            || record.evidence.has_doubtful_limit(&self.definition);
 
         // Report a local fault, such as a full disk, as `inability` instead of `failure`, so that
         // the key change is not blamed.
@@ -77,10 +75,14 @@ impl Guard {
         let present = &self.turn.sources.digest;
         let has_passed = self.machine.is_current() && self.edited_verify.is_none() && !self.is_held;
 
-        if has_passed && self.attempt.record.sources.as_ref() != Some(present) {
-            self.attempt.record.sources = Some(present.clone());
+        if has_passed && self.attempt.record.evidence.sources.as_ref() != Some(present) {
+            self.attempt.record.evidence.sources = Some(present.clone());
             let commands = self.attempt.plan.digest_commands();
-            self.attempt.record.commands.get_or_insert(commands);
+            self.attempt
+                .record
+                .evidence
+                .commands
+                .get_or_insert(commands);
 
             // Ignore an error, because the digests stay in memory and are written with the next
             // save.
@@ -91,10 +93,11 @@ impl Guard {
     /// Records a digest of the hook's command, checks, environment and user, so that a later edit
     /// of any of them can be detected. Called after the command and checks have succeeded.
     pub(super) async fn note_passed_commands(&mut self) {
-        let present = self.attempt.plan.digest_commands();
-        let before = self.attempt.record.commands.replace(present.clone());
+        let evidence = &mut self.attempt.record.evidence;
+        let was_untried = evidence.has_untried_commands(&self.definition);
+        evidence.note_change(&self.definition, None);
 
-        if before.is_some_and(|before| before != present) {
+        if was_untried {
             // Ignore a failure to write the state file. The new digest stays in memory, and is
             // written with the next save.
             let _ = self.attempt.save().await;

@@ -21,6 +21,7 @@ use super::shutdown::{Shutdown, Stage};
 use super::source::KeyHooks;
 use super::status;
 use super::task::{Connection, HookTask};
+use crate::agent::rollout::deployer::{Stop, Succession};
 use crate::client::Client;
 use crate::client::report::Publisher;
 use crate::fleet::hook_keys::SOURCE_NAME;
@@ -187,20 +188,16 @@ impl RunningHook {
                     .iter()
                     .all(|template| writes(&template.dest))
         });
-        // Let the hook finish its current change or rollback, unless `next` can continue that work.
-        // This applies only to state hooks that are defined in a key.
-        let must_finish = self.hook.source.is_some() && self.hook.is_by_state() && !can_hand_over;
+        let succession = Succession {
+            is_from_key: self.hook.source.is_some() && self.hook.is_by_state(),
+            can_hand_over,
+            has_other_commands: next.is_some_and(|next| !has_same_commands(&self.hook, next)),
+            is_rolling_back: self.is_rolling_back.get(),
+        };
 
-        // Let a rollback finish, because the next version would restart the service again. But a
-        // local hook rolls back with its present commands, so their correction must not wait.
-        let is_correction = self.hook.source.is_none()
-            && next.is_some_and(|next| !has_same_commands(&self.hook, next));
-        let finishes_rollback = self.is_rolling_back.get() && !is_correction;
-
-        let stage = if must_finish || finishes_rollback {
-            Stage::Retiring
-        } else {
-            Stage::Stopping
+        let stage = match succession.choose_stop() {
+            Stop::Retire => Stage::Retiring,
+            Stop::Interrupt => Stage::Stopping,
         };
         if *self.stage.borrow() == Stage::Running {
             self.stage.send_replace(stage);

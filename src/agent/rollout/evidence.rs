@@ -32,6 +32,7 @@ pub(crate) struct Evidence {
 /// The present settings of a hook, in the form in which [`Evidence`] records them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Definition {
+    pub(crate) verify: String,
     pub(crate) commands: String,
     pub(crate) checks: String,
     pub(crate) limits: Limits,
@@ -82,6 +83,15 @@ impl Evidence {
         self.limits.get_or_insert(accepted);
         if !self.has_untried_commands(present) {
             self.note_checks(present);
+        }
+    }
+
+    /// Records that the files in place are those of the hook file and templates with this digest.
+    pub(crate) fn note_sources(&mut self, present: &Definition, sources: &str) {
+        if self.sources.as_deref() != Some(sources) {
+            self.sources = Some(sources.to_owned());
+            self.commands
+                .get_or_insert_with(|| present.commands.clone());
         }
     }
 
@@ -158,6 +168,7 @@ mod tests {
 
     fn define(commands: &str, checks: &str, command: u64, verify: u64) -> Definition {
         Definition {
+            verify: String::new(),
             commands: commands.to_owned(),
             checks: checks.to_owned(),
             limits: Limits {

@@ -1,5 +1,6 @@
 //! The state machines with which a hook takes part in a rollout. This module does no I/O.
 
+pub(crate) mod deployer;
 pub(crate) mod evidence;
 mod machine;
 mod status;

@@ -11,6 +11,7 @@ use crate::agent::rollout::evidence::Definition;
 impl StatePlan {
     pub(super) fn to_definition(&self) -> Definition {
         Definition {
+            verify: self.digest_verify(),
             commands: self.digest_commands(),
             checks: self.digest_checks(),
             limits: self.limits(),

@@ -29,7 +29,7 @@ pub(super) const PRECEDENCE_MAX: Duration = Duration::from_secs(30);
 /// restore that lost the request, and from a missed status update.
 pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Options {
     /// The number of hosts that may apply a change at once. `None` if the hook has no `rollout`
     /// setting, and so does not take turns.
@@ -176,6 +176,16 @@ impl Attempt {
 }
 
 impl Progress {
+    /// Corrects the saved progress when the hook starts.
+    pub(crate) fn recover(&mut self, is_command_pending: bool) {
+        // If an interrupted change has no pending command, it either touched no file or has already
+        // succeeded. Mark it as finished. Running it again would be unsafe, because the host might
+        // no longer hold its turn.
+        if !is_command_pending && matches!(self, Self::Changing(_)) {
+            *self = Self::Settled;
+        }
+    }
+
     /// Returns the attempt that is in progress, or that has failed and is not rolled back yet.
     fn unfinished(&self) -> Option<&Attempt> {
         match self {

@@ -54,14 +54,6 @@ pub(crate) struct TrialTerms {
     /// The information that the cluster sent when it granted the turn, such as which services may
     /// be withdrawn. Empty below cluster version 6.
     pub(crate) granted: TurnTerms,
-    /// The digest of the key values that last succeeded on all hosts of the rollout.
-    pub(crate) proven: Option<String>,
-    /// Whether files are being restored because a change failed, rather than because they were
-    /// lost.
-    ///
-    /// If true, the hook first tries the files that last succeeded on all hosts. Files that
-    /// succeeded only on this host could still be faulty.
-    pub(crate) undoes_change: bool,
     /// Whether a rollback skips `verify`, because `verify` is known to fail even with the last good
     /// files.
     pub(crate) skips_verify: bool,

@@ -64,10 +64,6 @@ pub(crate) struct TrialRecovery {
     /// Open handles to the replaced files, which keep their disk space allocated. A rollback closes
     /// the handles first, so that it has room even on a full disk.
     pub(crate) replaced: Vec<File>,
-    /// Whether the last rollback ran the hook's command successfully, but failed in a later step
-    /// such as `verify`. If the service has recovered since, a retry of the rollback can skip the
-    /// command.
-    pub(crate) has_run_rollback: bool,
     pub(crate) withheld: Withheld,
 }
 

@@ -81,6 +81,17 @@ impl Attempt {
         self.check_each(&copies).await
     }
 
+    /// Runs the hook's `check`, if it has one, against the files already on disk.
+    pub(crate) async fn check_in_place(&self) -> Result<(), ApplyError> {
+        if let Some(check) = self.plan.hook_check() {
+            let outcome = self.execute(Arc::new(check)).await;
+            if !outcome.is_success() {
+                return Err(ApplyError::HookCheck(outcome));
+            }
+        }
+        Ok(())
+    }
+
     /// Installs the new files provisionally, and runs the hook's `check`, which needs all files in
     /// place. Does nothing if the check has already passed, or if the hook's command does not need
     /// to run.

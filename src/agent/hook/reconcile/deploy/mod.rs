@@ -1,7 +1,7 @@
 //! Installs rendered files, runs the hook's command, and rolls back after a failure.
 //!
-//! - `guard` carries out the decisions of the rollout state machine, `rollout::Machine`.
-//! - `trial` runs the steps of a change or a rollback in order.
+//! - `guard` carries out the decisions of the hook's state machine, `rollout::deployer`.
+//! - `trial` compares files, and keeps and restores the last good files.
 //! - `apply` replaces the files.
 //! - `file_checks` runs the `check` commands on the new files.
 //! - `activate` runs the hook's command and `verify`.

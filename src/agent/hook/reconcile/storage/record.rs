@@ -152,11 +152,8 @@ impl RenderRecord {
             self.progress = None;
         }
 
-        // If an interrupted change has no pending command, it either touched no file or has already
-        // succeeded. Mark it as finished. Running it again would be unsafe, because the host might
-        // no longer hold its turn.
-        if !self.is_command_pending && matches!(self.progress, Some(Progress::Changing(_))) {
-            self.progress = Some(Progress::Settled);
+        if let Some(progress) = &mut self.progress {
+            progress.recover(self.is_command_pending);
         }
 
         let accepted = plan.find_previous(self).unwrap_or(plan).limits();

@@ -29,8 +29,6 @@ pub(super) struct CauseContext {
     pub(super) since: u64,
     /// The version of the keys that was last applied successfully.
     pub(super) passed: Option<View>,
-    /// Whether a local fault, unrelated to the keys, kept this host from starting its last change.
-    pub(super) is_host_at_fault: bool,
     /// Whether the current service outage has already been reported.
     has_reported_loss: bool,
 }
@@ -40,7 +38,6 @@ impl CauseContext {
         Self {
             since: status::now(),
             passed: None,
-            is_host_at_fault: false,
             has_reported_loss: false,
         }
     }
@@ -75,7 +72,7 @@ impl Guard {
     /// Records a failure in the hook's status if a service went down after this host's successful
     /// turn. The hook learns of the outage from the cluster, and records it only once.
     pub(super) async fn report_lost_service(&mut self) {
-        let queue_status = self.machine.queue_status();
+        let queue_status = self.deployer.machine().queue_status();
         let is_lost =
             queue_status.is_some_and(|queue_status| queue_status.has_lost_service == Some(true));
         let was_reported = std::mem::replace(&mut self.cause.has_reported_loss, is_lost);

@@ -49,8 +49,10 @@ impl Guard {
 
         match wakeup {
             Wakeup::Due => {}
-            Wakeup::StatusChanged(queue_status) => self.machine.hear(*queue_status, Instant::now()),
-            Wakeup::Failed => self.machine.repeat(Instant::now()),
+            Wakeup::StatusChanged(queue_status) => {
+                self.deployer.hear(Some(*queue_status), Instant::now())
+            }
+            Wakeup::Failed => self.deployer.hear(None, Instant::now()),
         }
     }
 
@@ -68,7 +70,7 @@ impl Guard {
 
         has_daemon
             && reads_all
-            && until.is_some_and(|time| self.machine.is_only_resend_due_at(time))
+            && until.is_some_and(|time| self.deployer.machine().is_only_resend_due_at(time))
     }
 
     /// Long-polls until the hook's status in the rollout queue changes.
@@ -76,8 +78,10 @@ impl Guard {
     /// If the member ends the poll without a change, returns `Wakeup::Due`, so that the hook
     /// reports again that it is up to date. Members older than 0.4.0 end the poll after 30 s.
     async fn watch_while_idle(&self) -> Wakeup {
-        let Some((registration, known)) =
-            self.registration.as_ref().zip(self.machine.queue_status())
+        let Some((registration, known)) = self
+            .registration
+            .as_ref()
+            .zip(self.deployer.machine().queue_status())
         else {
             return Wakeup::Due;
         };

@@ -12,10 +12,7 @@ impl Guard {
     /// Set `is_asking` if the hook is about to send a request or to wait. A pending change in a
     /// rollout is then shown as "asking the cluster".
     pub(super) fn show(&mut self, is_asking: bool) {
-        let now = match (self.machine.status(), self.find_verify_failure()) {
-            (Status::UpToDate, Some(reason)) => Status::Failed(reason.clone()),
-            (status, _) => status,
-        };
+        let now = self.deployer.status();
         let wait_before = self.read_wait();
         let index = match (&now, &self.prepared) {
             (Status::UpToDate, Some(prepared)) => Some(prepared.index),
@@ -72,7 +69,7 @@ impl Guard {
         });
 
         self.show_progress();
-        if self.machine.status() == Status::UpToDate {
+        if self.deployer.machine().status() == Status::UpToDate {
             self.confirm_applied();
         }
 
@@ -103,7 +100,7 @@ impl Guard {
         if matches!(obstacle, Obstacle::Halted { .. }) {
             return None;
         }
-        self.machine.blocker()
+        self.deployer.machine().blocker()
     }
 
     /// Returns why the hook is waiting for its turn, as currently shown in the hook's status.

@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep_until, timeout};
 
 use super::Guard;
-use crate::agent::hook::reconcile::deploy::activate::TrialTerms;
 use crate::agent::hook::reconcile::deploy::apply::ApplyError;
 use crate::agent::hook::reconcile::keys::rewind::read_past;
 use crate::agent::hook::reconcile::plan::StatePlan;
@@ -17,6 +16,7 @@ use crate::agent::hook::reconcile::rendering::prepare::{
 };
 use crate::agent::hook::reconcile::storage::registration::{REQUEST_TIMEOUT, Registration};
 use crate::agent::rollout::Status;
+use crate::agent::rollout::deployer::ServiceProbe;
 use crate::agent::services::{
     list_announced, list_reported, read_complete_report, warn_of_unknown_names,
 };
@@ -36,43 +36,15 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(35);
 /// returned no update.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// The `healthy-for` period of a hook that does not set one. A host skips this default period if
-/// any host has already stayed healthy with identical files.
-const DEFAULT_HOLD: Duration = Duration::from_secs(10);
-
-/// The time after which a service that was found down is probed again.
-const LIVENESS_PROBE_INTERVAL: Duration = Duration::from_secs(2);
-
-/// The state of the service before the hook's first successful run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum ServiceLiveness {
-    #[default]
-    Down,
-    /// The service may be running, so the hook must wait for a rollout turn before it applies a
-    /// change.
-    Unknown,
-    /// The service was running before the hook's first run, so it works without the files that the
-    /// hook creates. That run can therefore be rolled back by deleting those files.
-    Live,
-}
-
 /// A hook's in-memory state for taking part in its rollout.
 #[derive(Default)]
 pub(super) struct TurnContext {
     pub(super) sources: SourceCheck,
-    pub(super) liveness: ServiceLiveness,
-    liveness_probed_at: Option<Instant>,
     /// This host's services, as they were sent to the cluster in the hook's last `Applied` report.
     /// An idle hook uses this list to notice that the services have changed.
     pub(super) reported_services: Option<Vec<String>>,
     /// The step that failed during the last change, such as `verify`, and that step's output.
     pub(super) failure: Option<StepFailure>,
-    /// Whether `verify` was already failing before the last change. The leader uses this to avoid
-    /// blaming the change for an existing fault.
-    ///
-    /// `None` if unknown. The hook runs `verify` before a change only if one of the host's services
-    /// is down.
-    was_failing: Option<bool>,
     /// The files rendered from the latest keys, saved for later because their rollout is halted.
     ///
     /// A new host that joins a halted rollout first applies the last values that rolled out
@@ -101,7 +73,13 @@ impl TurnContext {
 }
 
 impl Guard {
-    pub(super) fn to_facts(&self) -> HookFacts {
+    pub(super) fn describe_hook(&mut self) {
+        let is_outdated = self.turn.sources.is_outdated;
+        self.deployer
+            .describe(self.to_facts(), is_outdated, Instant::now());
+    }
+
+    fn to_facts(&self) -> HookFacts {
         HookFacts {
             keys: self
                 .attempt
@@ -123,88 +101,9 @@ impl Guard {
         }
     }
 
-    /// Returns the parameters for a rollback. A rollback skips the `healthy-for` period.
-    ///
-    /// To get the parameters for applying a change, call `open_trial` instead.
-    pub(super) fn to_terms(&self) -> TrialTerms {
-        let has_shared_queue = self.machine.queue_status().is_some();
-        let present = if has_shared_queue || self.registration.is_none() {
-            self.turn.deferred.as_ref().or(self.prepared.as_ref())
-        } else {
-            None
-        };
-
-        TrialTerms {
-            is_rollback: true,
-            granted: self
-                .machine
-                .queue_status()
-                .and_then(|queue_status| queue_status.terms.clone())
-                .unwrap_or_default(),
-            proven: self
-                .machine
-                .queue_status()
-                .and_then(|queue_status| queue_status.proven.clone()),
-            undoes_change: false,
-            skips_verify: self.find_verify_failure().is_some(),
-            confirmation: None,
-            hold: Duration::ZERO,
-            is_exclusive: has_shared_queue,
-            renderings: present.map(|prepared| (self.targets.clone(), prepared.digest.clone())),
-        }
-    }
-
-    /// Returns the parameters for applying a change, such as how long `verify` must keep passing.
-    /// Also records which services must be announced again after the change.
-    pub(super) async fn open_trial(&mut self) -> Result<TrialTerms, ApplyError> {
-        self.probe_edited_verify().await;
-        let terms = self.to_terms();
-
-        let mut default_hold = Duration::ZERO;
-        if let Some(skips_hold) = self
-            .machine
-            .queue_status()
-            .map(|queue_status| queue_status.skips_hold)
-        {
-            let must_withdraw =
-                self.attempt.plan.withholds() && !terms.granted.replaceable.is_empty();
-            self.note_services(must_withdraw).await?;
-
-            let can_relapse =
-                self.attempt.plan.verify.is_some() || !self.attempt.record.services.is_empty();
-            if can_relapse && !skips_hold {
-                default_hold = DEFAULT_HOLD;
-            }
-        }
-
-        // Set `was_failing` only on the first attempt. By the time of a retry, the change itself
-        // might have broken the service.
-        if !self.attempt.record.is_command_pending {
-            // If the host is already degraded, test this hook's service before the change. The
-            // leader can then avoid blaming the change for an existing fault.
-            self.turn.was_failing = if terms.granted.is_degraded {
-                self.attempt.probe_service().await.map(|passes| !passes)
-            } else {
-                None
-            };
-        }
-
-        let group = self
-            .registration
-            .as_ref()
-            .map(|registration| registration.group.clone());
-        Ok(TrialTerms {
-            is_rollback: false,
-            skips_verify: false,
-            hold: self.attempt.plan.hook.healthy_for.unwrap_or(default_hold),
-            confirmation: group.zip(self.machine.to_confirmation()),
-            ..terms
-        })
-    }
-
     /// Records which of the services that the hook affects are announced now. After the change, the
     /// hook waits until these services are announced again.
-    async fn note_services(&mut self, must_withdraw: bool) -> Result<(), ApplyError> {
+    pub(super) async fn note_services(&mut self, must_withdraw: bool) -> Result<(), ApplyError> {
         let plan = &self.attempt.plan;
         let report = match read_complete_report(&self.attempt.client).await {
             Ok(report) => report,
@@ -257,42 +156,22 @@ impl Guard {
             .any(|service| service.is_affected(names, &report.items.services))
     }
 
-    /// Returns whether a check of the service with `probe_liveness` is due.
-    ///
-    /// A hook that has never succeeded can normally run without a turn if its service is down. The
-    /// check is repeated while the service counts as down, in case it has started since.
-    pub(super) fn needs_liveness_probe(&self) -> bool {
-        self.attempt.record.has_never_passed()
-            && !self.attempt.record.is_command_pending
-            && self.turn.liveness == ServiceLiveness::Down
-            && self
-                .turn
-                .liveness_probed_at
-                .is_none_or(|at| at.elapsed() > LIVENESS_PROBE_INTERVAL)
-    }
-
-    /// Checks whether the hook's service is already running, and records the result in
-    /// `turn.liveness`. If the service is down, the hook's first run normally needs no turn.
-    pub(super) async fn probe_liveness(&mut self) {
-        let attempt = &self.attempt;
-        let has_shared_queue = self.machine.queue_status().is_some()
-            || !matches!(timeout(REQUEST_TIMEOUT, attempt.client.fetch_own_records()).await, Ok(Ok(records)) if !records.has_shared_queue);
-
-        // Below cluster version 5 there is no shared queue, and a first run never needs a turn.
-        if has_shared_queue {
-            let passes = attempt.probe_service().await;
-            if passes == Some(true) || self.has_announced_service().await {
-                self.turn.liveness = ServiceLiveness::Live;
-            } else if attempt.record.had_other_key
-                || attempt.plan.is_from_change
-                || passes.is_none() && attempt.plan.verify.is_some()
-            {
-                self.turn.liveness = ServiceLiveness::Unknown;
+    /// Checks whether the hook's service is running. Returns `None` below cluster version 5, which
+    /// has no shared queue.
+    pub(super) async fn probe_liveness(&self) -> Option<ServiceProbe> {
+        if self.deployer.machine().queue_status().is_none() {
+            let records = timeout(REQUEST_TIMEOUT, self.attempt.client.fetch_own_records()).await;
+            if matches!(records, Ok(Ok(records)) if !records.has_shared_queue) {
+                return None;
             }
-            self.observe().await;
         }
 
-        self.turn.liveness_probed_at = Some(Instant::now());
+        let passes = self.attempt.probe_service().await;
+        let is_announced = passes != Some(true) && self.has_announced_service().await;
+        Some(ServiceProbe {
+            passes,
+            is_announced,
+        })
     }
 
     /// Waits until this host's status in the rollout queue changes, and returns the new status.
@@ -301,8 +180,10 @@ impl Guard {
     /// The caller needs its own timeout, because this waits forever if the hook has not received a
     /// status yet. Below cluster version 5, hooks never receive one.
     pub(super) async fn watch_turn(&self) -> Option<QueueStatus> {
-        let Some((registration, known)) =
-            self.registration.as_ref().zip(self.machine.queue_status())
+        let Some((registration, known)) = self
+            .registration
+            .as_ref()
+            .zip(self.deployer.machine().queue_status())
         else {
             return std::future::pending().await;
         };
@@ -338,8 +219,6 @@ impl Guard {
     /// the state machine does not know, such as this host's announced services.
     pub(super) async fn take_step(&mut self, mut request: Request) {
         let facts = request.hook.get_or_insert_default();
-        self.update_progress(|progress| facts.is_edited = Some(progress.is_edited));
-
         let is_ask = matches!(request.step, RolloutStep::Ask { .. });
         match &request.step {
             // List this host's announced services in a request for a turn, so that the cluster
@@ -349,27 +228,9 @@ impl Guard {
                 let services = list_announced(&self.attempt.client).await;
                 facts.services = services.into_iter().map(|service| service.key).collect();
             }
-            RolloutStep::Failed { .. } => self.describe_failure(facts),
-            RolloutStep::Applied { view }
-                if self.find_verify_failure().is_some()
-                    && self.machine.queue_status().is_some() =>
-            {
-                request.step = RolloutStep::Unable {
-                    view: view.clone(),
-                    reason: String::from("its edited verify fails; correct its hook file"),
-                };
-            }
-            RolloutStep::Applied { view }
-                if self.turn.sources.is_outdated
-                    && !facts.has_held
-                    && self.machine.queue_status().is_some() =>
-            {
-                request.step = RolloutStep::Unable {
-                    view: view.clone(),
-                    reason: String::from(
-                        "its edited hook file is not in effect; run etcdctl hook check there",
-                    ),
-                };
+            RolloutStep::Failed { .. } => {
+                let failure = self.turn.failure.as_ref();
+                facts.step_output = failure.map(|failure| failure.output.clone());
             }
             RolloutStep::Applied { .. } => {
                 // Omit the services if the local daemon is still starting. There is no need to wait
@@ -385,22 +246,11 @@ impl Guard {
         self.send(&request).await;
         if is_ask
             && matches!(
-                self.machine.status(),
+                self.deployer.machine().status(),
                 Status::Waiting(Obstacle::Halted { .. })
             )
         {
             Box::pin(self.fall_back()).await;
-        }
-    }
-
-    /// Adds the details of the last failure to `facts`, which are sent with a rollout request.
-    fn describe_failure(&self, facts: &mut HookFacts) {
-        // The failure's details are kept only in memory, so a restarted hook sends none. The
-        // cluster then keeps the details that it received earlier.
-        if let Some(failure) = &self.turn.failure {
-            facts.failed_step.clone_from(&failure.step);
-            facts.was_failing = self.turn.was_failing;
-            facts.step_output = Some(failure.output.clone());
         }
     }
 
@@ -417,7 +267,7 @@ impl Guard {
                 match timeout(limit, client.send_step(group, request)).await {
                     Ok(response) => response.map_err(|error| {
                         if error.fault() == Fault::Refused {
-                            self.machine.doubt_report();
+                            self.deployer.refused();
                         }
                         error.to_string()
                     }),
@@ -432,7 +282,7 @@ impl Guard {
         if response.is_err() {
             client.reload_credentials();
         }
-        self.machine.responded(response, Instant::now());
+        self.deployer.responded(response, Instant::now());
     }
 
     /// Falls back to the last key values that rolled out successfully. A new host does this while
@@ -449,7 +299,8 @@ impl Guard {
         }
 
         let good = self
-            .machine
+            .deployer
+            .machine()
             .queue_status()
             .and_then(|queue_status| queue_status.last_good.clone());
         let plan = &self.attempt.plan;

@@ -1,0 +1,204 @@
+//! Carries out the steps of a trial, in the order that the deployer chooses.
+
+use std::sync::Arc;
+
+use super::Guard;
+use crate::agent::hook::reconcile::deploy::activate::{Activation, TrialTerms};
+use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Change};
+use crate::agent::hook::reconcile::storage::good::FileSet;
+use crate::agent::hook::status;
+use crate::agent::rollout::deployer::{Step, Trial, TrialKind};
+
+/// What one step leaves for the later ones. Dropping it discards the files that are not yet in place.
+#[derive(Default)]
+struct Work {
+    activation: Option<Box<Activation>>,
+    staged: Option<Staged>,
+}
+
+struct Staged {
+    change: Change,
+    /// The digest of the keys.
+    state: String,
+    /// The digest of the files and settings.
+    digest: String,
+    /// A copy of the new files for a later rollback.
+    files: Option<FileSet>,
+}
+
+impl Work {
+    fn staged(&mut self) -> &mut Staged {
+        self.staged.as_mut().expect("the files are staged first")
+    }
+}
+
+impl Guard {
+    /// Shows the hook as running, and runs the steps of `trial` until one fails.
+    pub(super) async fn run_steps(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
+        self.update(|status| status.running_since = Some(status::now()));
+        let present = Arc::clone(&self.attempt.plan);
+        if trial.kind.is_return() {
+            self.attempt.plan = present.for_rollback(&self.attempt.record);
+        }
+
+        let mut work = Work::default();
+        let mut result = Ok(());
+        while result.is_ok()
+            && let Some(step) = self
+                .deployer
+                .advance(trial, &self.attempt.to_recorded_facts())
+        {
+            result = Box::pin(self.run_step(step, trial, &mut work)).await;
+        }
+
+        self.attempt.plan = present;
+        result
+    }
+
+    async fn run_step(
+        &mut self,
+        step: Step,
+        trial: &mut Trial,
+        work: &mut Work,
+    ) -> Result<(), ApplyError> {
+        let attempt = &mut self.attempt;
+        match step {
+            Step::NoteServices => self.note_services(trial.terms.must_withdraw).await?,
+            Step::ProbeBefore | Step::ProbeInterrupted => {
+                trial.findings.passes = attempt.probe_service().await
+            }
+            Step::Stage => work.staged = Some(self.stage(trial).await?),
+            Step::KeepGoodFiles => {
+                let proven = trial.terms.proven.as_deref();
+                attempt
+                    .keep_good_files(&work.staged().change, proven)
+                    .await?;
+            }
+            Step::Check => {
+                let change = &mut work.staged().change;
+                change.is_forced = trial.terms.is_forced;
+                attempt.check_together(change).await?;
+            }
+            Step::CheckInPlace => attempt.check_in_place().await?,
+
+            Step::Withdraw => {
+                let terms = self.to_terms(trial);
+                let withdrawing = self.attempt.withdraw(&terms, trial.terms.is_resumed);
+                work.activation = Some(withdrawing.await?);
+            }
+            Step::Replace => self.replace(work).await?,
+            Step::Activate => self.activate(trial, work).await?,
+            Step::Commit => self.commit(trial, work).await?,
+
+            Step::MarkPending => attempt.mark_pending().await,
+            Step::ProbeRecovery => {
+                trial.findings.has_recovered =
+                    !attempt.lacks_good_files().await && attempt.has_recovered().await;
+            }
+            Step::ChooseFiles => {
+                attempt
+                    .choose_rollback_files(trial.terms.prefers_proven)
+                    .await
+            }
+            Step::Restore => attempt.restore().await?,
+            Step::CommitRollback => attempt.commit_rollback().await,
+        }
+        Ok(())
+    }
+
+    async fn stage(&mut self, trial: &mut Trial) -> Result<Staged, ApplyError> {
+        let prepared = self.prepared.clone().expect("a change has rendered files");
+        let attempt = &mut self.attempt;
+        let digest = attempt.plan.digest_try(&prepared.digest);
+        let state = prepared.state.clone();
+
+        let holding = attempt.record.holding.take();
+        attempt.recovery.proven = None;
+        attempt.save_good_files().await?;
+        let change = attempt.check_version(prepared).await?;
+
+        let found = &mut trial.findings;
+        found.untried = attempt.plan.find_untried_steps(&attempt.record);
+        found.has_changes = change.needs_command();
+        found.was_interrupted = holding.as_ref() == Some(&digest) && change.new.is_empty();
+        found.has_checked_all = attempt.has_checked_every_file(&change);
+        Ok(Staged {
+            change,
+            state,
+            digest,
+            files: None,
+        })
+    }
+
+    async fn replace(&mut self, work: &mut Work) -> Result<(), ApplyError> {
+        let staged = work.staged();
+        self.attempt.replace(&mut staged.change).await?;
+        self.attempt.print_lines();
+
+        // Copy the files for a later rollback now, because other programs may change them while the
+        // command runs.
+        staged.files = self.attempt.capture(&staged.change, &staged.state).await?;
+
+        let service_lock = staged.change.service_lock.take();
+        if let Some(activation) = &mut work.activation {
+            activation.service_lock = service_lock;
+        }
+        Ok(())
+    }
+
+    async fn activate(&mut self, trial: &mut Trial, work: &mut Work) -> Result<(), ApplyError> {
+        let activation = work.activation.as_mut().expect("the turn has begun");
+        let result = self.attempt.activate(activation).await;
+        trial.findings.is_after_command = activation.is_after_command();
+        trial.findings.durations = activation.durations;
+
+        if matches!(result, Err(ApplyError::Interrupted)) && trial.can_resume(&activation.turn) {
+            self.attempt.record.holding = Some(work.staged().digest.clone());
+            // Ignore a failed save. At worst, the command runs again when the hook restarts.
+            let _ = self.attempt.save().await;
+        }
+        result
+    }
+
+    async fn commit(&mut self, trial: &Trial, work: &mut Work) -> Result<(), ApplyError> {
+        if trial.kind == TrialKind::Checks {
+            self.print(
+                "the files are in place and have passed the new hook's checks; ran no command",
+            );
+        }
+
+        let staged = work.staged.take().expect("the files are staged first");
+        match self.attempt.pass(staged.change, staged.files).await {
+            // If the hook's state cannot be saved, log a warning instead of failing the change. The
+            // service is healthy, and the save is retried later.
+            Err(error) if self.attempt.plan.is_guarded() => {
+                self.print(&format!("warning: {error}"));
+                Ok(())
+            }
+            saved => saved,
+        }
+    }
+
+    fn to_terms(&self, trial: &Trial) -> TrialTerms {
+        let terms = &trial.terms;
+        let group = self
+            .registration
+            .as_ref()
+            .map(|registration| registration.group.clone());
+        let present = if terms.can_be_superseded {
+            self.turn.deferred.as_ref().or(self.prepared.as_ref())
+        } else {
+            None
+        };
+
+        TrialTerms {
+            is_rollback: trial.kind.is_return(),
+            hold: terms.hold,
+            is_exclusive: terms.is_exclusive,
+            renderings: present.map(|prepared| (self.targets.clone(), prepared.digest.clone())),
+            granted: terms.granted.clone(),
+            skips_verify: terms.skips_verify,
+            confirmation: group.zip(terms.confirmation.clone()),
+        }
+    }
+}

@@ -122,7 +122,7 @@ impl World {
     pub(super) fn receive_report(&mut self, host: usize, states: &[AnnouncerState]) {
         let stopped = self.hooks[self.hosts[host].hooks.clone()]
             .iter()
-            .filter(|hook| hook.machine.is_none());
+            .filter(|hook| hook.deployer.is_none());
         let stopped_hooks = stopped
             .map(|hook| self.deployments[hook.deployment].group.hook.clone())
             .collect();

@@ -1,12 +1,17 @@
-//! The process of a hook. It carries out the actions of the real machine.
+//! The process of a hook. It carries out the tasks of the real deployer.
+
+use std::time::Duration;
 
 use super::cluster::Sender;
 use super::config::Config;
 use super::hosts::Release;
-use super::progress::show_progress;
 use super::turns::RunningTurn;
 use super::{Millis, SECOND, World};
-use crate::agent::rollout::{Action, Machine, Options, Progress, Target};
+use crate::agent::rollout::deployer::{
+    Comparison, Deployer, HostFacts, ServiceProbe, Settings, Task, Trial,
+};
+use crate::agent::rollout::evidence::{Definition, Evidence};
+use crate::agent::rollout::{Options, Progress};
 use crate::fleet::rollout::{
     Change, HookFacts, HookProgress, Obstacle, Request, Response, RolloutStep, Verdict,
 };
@@ -24,27 +29,25 @@ pub(super) struct Hook {
     pub(super) good: Option<Config>,
     /// The files before those, while they may be the last that succeeded on the whole rollout.
     pub(super) earlier: Option<Config>,
-    /// Whether its last rollback has chosen those earlier files.
-    pub(super) returns_to_earlier: bool,
+    /// The files that its rollback restores.
+    pub(super) chosen: Option<Config>,
     pub(super) reported: HookProgress,
     /// Whether the files were replaced, and have not passed since.
     pub(super) is_command_pending: bool,
     /// The instances that were announced before the unfinished change, and must return.
     pub(super) owed: Vec<usize>,
-    /// Whether `verify` failed already before that change.
-    pub(super) was_failing: Option<bool>,
     /// Whether the command of a failed rollback has succeeded.
     pub(super) has_run_rollback: bool,
-    /// The step in which its last change has failed, as far as the rules depend on it.
-    pub(super) failed_step: &'static str,
     pub(super) is_restart_queued: bool,
     progress: Progress,
-    pub(super) machine: Option<Machine>,
+    evidence: Evidence,
+    pub(super) deployer: Option<Deployer>,
     pub(super) starts_at: Millis,
     /// The time at which it notices changed keys or an edited file.
     pub(super) reads_at: Option<Millis>,
     pub(super) wanted: Config,
     pub(super) index: u64,
+    pub(super) trial: Option<Box<Trial>>,
     pub(super) turn: Option<RunningTurn>,
     /// The number of its last request.
     request: u64,
@@ -70,8 +73,23 @@ impl Hook {
         }
     }
 
-    pub(super) fn machine(&mut self) -> &mut Machine {
-        self.machine.as_mut().expect("the hook runs")
+    pub(super) fn deployer(&mut self) -> &mut Deployer {
+        self.deployer.as_mut().expect("the hook runs")
+    }
+
+    pub(super) fn install(&mut self, files: Option<Config>) {
+        self.files = files;
+        self.is_command_pending = true;
+        self.has_run_rollback = false;
+    }
+
+    /// Makes the present files the last good ones. If they are new, `earlier` is kept behind them.
+    pub(super) fn commit(&mut self, earlier: Option<Config>) {
+        if self.files != self.good {
+            self.earlier = earlier;
+        }
+        self.good = self.files;
+        self.is_command_pending = false;
     }
 }
 
@@ -81,7 +99,7 @@ impl World {
         if self.hooks[id].starts_at > self.now {
             return;
         }
-        if self.hooks[id].machine.is_none() {
+        if self.hooks[id].deployer.is_none() {
             self.start_hook(id);
         }
 
@@ -94,7 +112,7 @@ impl World {
             hook.response_deadline = None;
             match &mut hook.turn {
                 Some(running) => running.turn.confirmed(None, now),
-                None => hook.machine().responded(Err("timeout"), now),
+                None => hook.deployer().responded(Err("timeout"), now),
             }
         }
 
@@ -108,8 +126,7 @@ impl World {
         self.abandon_turn(id);
 
         let hook = &mut self.hooks[id];
-        hook.machine = None;
-        hook.returns_to_earlier = false;
+        hook.deployer = None;
         hook.reported.attempt = None;
         hook.reported.inability = Some("not running".to_owned());
         hook.response_deadline = None;
@@ -140,7 +157,7 @@ impl World {
             .queue_status
             .as_ref()
             .and_then(|queue_status| queue_status.last_good.clone());
-        hook.machine().responded(Ok::<_, &str>(response), now);
+        hook.deployer().responded(Ok::<_, &str>(response), now);
 
         // During a halt, a new host reads the values that the fleet runs from the history.
         let history = &self.deployments[hook.deployment].history;
@@ -174,22 +191,33 @@ impl World {
         }
     }
 
-    /// Tells the machine which files the host has, and which it should have.
+    /// Tells the deployer which files the host has, and which it should have.
     pub(super) fn show_target(&mut self, id: usize) {
         self.describe_hook(id);
 
-        let is_live = self
-            .list_affected(id)
-            .iter()
-            .any(|instance| self.instances[*instance].deadline.is_some());
         let hook = &mut self.hooks[id];
-        let target = Target {
-            view: hook.wanted.to_view(hook.index),
+        let view = hook.wanted.to_view(hook.index);
+        let comparison = Comparison {
             is_current: hook.files == Some(hook.wanted) && !hook.is_command_pending,
-            is_new: hook.files.is_none() && !is_live,
+            is_new: hook.files.is_none(),
             can_roll_back: self.deployments[hook.deployment].rolls_back && hook.good.is_some(),
+            // No simulated service works without its files.
+            can_remove: false,
         };
-        hook.machine().observe(target);
+        hook.deployer().observe(view, comparison);
+    }
+
+    pub(super) fn gather_facts(&self, id: usize) -> HostFacts {
+        let hook = &self.hooks[id];
+        HostFacts {
+            is_command_pending: hook.is_command_pending,
+            has_never_passed: hook.good.is_none(),
+            has_services: !hook.owed.is_empty(),
+            has_missing_file: hook.files.is_none(),
+            has_intact_files: true,
+            has_outage: !self.is_connected(hook.host),
+            ..HostFacts::default()
+        }
     }
 
     fn describe_hook(&mut self, id: usize) {
@@ -203,25 +231,41 @@ impl World {
             file: hook.wanted.file.number.to_string(),
             has_never_passed: hook.good.is_none(),
             affected: self.names_services(id).then(|| Vec::from_iter(names)),
-            was_failing: hook.was_failing,
-            failed_step: hook.failed_step.to_owned(),
             ..HookFacts::default()
         };
-        self.hooks[id].machine().describe(facts, now);
+        self.hooks[id].deployer().describe(facts, false, now);
     }
 
     fn start_hook(&mut self, id: usize) {
-        let hook = &mut self.hooks[id];
-        if matches!(hook.progress, Progress::Changing(_)) && !hook.is_command_pending {
-            hook.progress = Progress::Settled;
-        }
-
-        let options = Options {
-            at_once: Some(self.deployments[hook.deployment].at_once),
-            recursive: true,
+        let facts = self.gather_facts(id);
+        let deployment = &self.deployments[self.hooks[id].deployment];
+        let settings = Settings {
+            options: Options {
+                at_once: Some(deployment.at_once),
+                recursive: true,
+            },
+            definition: Definition {
+                has_verify: deployment.has_verify,
+                rolls_back: deployment.rolls_back,
+                ..Definition::default()
+            },
+            withholds: self.names_services(id),
+            healthy_for: deployment.healthy_for.map(Duration::from_millis),
+            ..Settings::default()
         };
+
+        let hook = &mut self.hooks[id];
+        hook.progress.recover(hook.is_command_pending);
+        hook.evidence
+            .complete(&settings.definition, settings.definition.limits);
+        hook.deployer = Some(Deployer::new(
+            settings,
+            hook.progress.clone(),
+            hook.evidence.clone(),
+            &facts,
+        ));
+
         hook.reported = HookProgress::default();
-        hook.machine = Some(Machine::new(options, hook.progress.clone()));
         hook.reads_at = Some(self.now);
         self.describe_hook(id);
     }
@@ -244,32 +288,51 @@ impl World {
         let now = self.instant();
         if let Some(queue_status) = self.read_queue_status(id)
             && self.hooks[id]
+                .deployer()
                 .machine()
                 .queue_status()
                 .is_some_and(|known| queue_status.differs_from(known))
         {
-            self.hooks[id].machine().hear(queue_status, now);
+            self.hooks[id].deployer().hear(Some(queue_status), now);
         }
     }
 
     fn act(&mut self, id: usize) {
         let now = self.instant();
         loop {
+            let facts = self.gather_facts(id);
             let hook = &mut self.hooks[id];
-            let machine = hook.machine.as_mut().expect("the hook runs");
-            let action = machine.next(now);
-            show_progress(&mut hook.reported, machine, hook.index);
-            hook.reported.is_edited = hook.good.is_none_or(|good| good.file != hook.wanted.file);
+            let deployer = hook.deployer.as_mut().expect("the hook runs");
+            let task = deployer.next(&facts, now);
+            deployer.show_progress(&mut hook.reported, &facts);
+            if hook.evidence != *deployer.evidence() {
+                hook.evidence.clone_from(deployer.evidence());
+            }
 
-            match action {
-                Action::Save(progress) => {
+            match task {
+                Task::Save(progress) => {
                     hook.progress = progress;
-                    hook.machine().saved(Ok::<(), &str>(()), now);
+                    deployer.saved(Ok::<(), &str>(()), now);
                 }
-                Action::Send(request) => return self.send_step(id, request),
-                Action::Apply => return self.begin_change(id),
-                Action::RollBack => return self.begin_rollback(id),
-                Action::Wait(_) => return,
+                Task::Send(request) => return self.send_step(id, *request),
+                Task::Run(trial) => return self.begin_trial(id, trial),
+                Task::ProbeService => {
+                    let mut affected = self.list_affected(id).into_iter();
+                    let probe = ServiceProbe {
+                        passes: self.probe_service(id),
+                        is_announced: affected
+                            .any(|instance| self.instances[instance].deadline.is_some()),
+                    };
+                    self.hooks[id].deployer().probed(Some(probe), now);
+                }
+                Task::Wait(_) => return,
+                Task::TestVerify
+                | Task::CompareFiles
+                | Task::RestoreFiles
+                | Task::RewriteFiles
+                | Task::Exit => {
+                    panic!("nothing has called for {task:?}")
+                }
             }
         }
     }
@@ -284,10 +347,10 @@ impl World {
             return;
         }
 
-        if self.hosts[hook.host].release == Release::Current
+        if self.hosts[hook.host].release != Release::Current
             && let Some(facts) = &mut request.hook
         {
-            facts.is_edited = Some(hook.reported.is_edited);
+            facts.is_edited = None;
         }
 
         let mut origin = self.origin(hook.host);

@@ -1,6 +1,6 @@
 //! A seeded simulation that judges rollouts as a user would: by the true health of the services, and by their traffic.
 //!
-//! The coordinator, the machine of each hook and the machine of each turn are real. The `services`, their `announcers`, the
+//! The coordinator, the deployer of each hook and the machine of each turn are real. The `services`, their `announcers`, the
 //! `balancer`, `hosts`, `keys` and `cluster` are models. A run injects random `events`, and then has an `ending` in which
 //! everything must finish. The `checks` use none of the rollout code, and `checks::allowances` states what they tolerate.
 //!
@@ -22,6 +22,7 @@ mod plain_hooks;
 mod progress;
 mod services;
 mod trace;
+mod trials;
 mod turns;
 
 use std::collections::BTreeSet;

@@ -1,9 +1,13 @@
-//! The hooks without `rollout`. They read the keys of the first deployment, and carry out the actions of the real machine.
+//! The hooks without `rollout`. They read the keys of the first deployment, and carry out the tasks of the real deployer.
 
 use super::config::{Config, Version};
-use super::progress::{end_attempt, show_progress};
+use super::trials::to_failure;
 use super::{Millis, SECOND, World};
-use crate::agent::rollout::{Action, Machine, Options, Outcome, Progress, Target};
+use crate::agent::rollout::Progress;
+use crate::agent::rollout::deployer::{
+    Comparison, Deployer, HostFacts, Settings, Task, Trial, end_attempt,
+};
+use crate::agent::rollout::evidence::Evidence;
 use crate::fleet::rollout::HookProgress;
 
 #[derive(Debug, Default)]
@@ -13,31 +17,30 @@ pub(super) struct PlainHook {
     /// The end of a fault of its host that fails every attempt.
     pub(super) broken_until: Millis,
     pub(super) reported: HookProgress,
-    saved: Progress,
-    machine: Option<Machine>,
+    deployer: Option<Deployer>,
     wanted: Version,
     index: u64,
-    attempt_ends_at: Option<Millis>,
+    /// The running attempt, with the time of its end.
+    attempt: Option<(Millis, Box<Trial>)>,
 }
 
 impl PlainHook {
     pub(super) fn kill(&mut self) {
-        if matches!(self.saved, Progress::Changing(_)) {
-            self.saved = Progress::Settled;
-        }
-        self.machine = None;
-        self.attempt_ends_at = None;
+        self.deployer = None;
+        self.attempt = None;
         self.index = 0;
         self.reported = HookProgress::default();
     }
 
-    fn machine(&mut self) -> &mut Machine {
-        let options = Options {
-            at_once: None,
-            recursive: true,
-        };
-        self.machine
-            .get_or_insert_with(|| Machine::new(options, self.saved.clone()))
+    fn deployer(&mut self) -> &mut Deployer {
+        self.deployer.get_or_insert_with(|| {
+            Deployer::new(
+                Settings::default(),
+                Progress::Settled,
+                Evidence::default(),
+                &HostFacts::default(),
+            )
+        })
     }
 
     fn show_target(&mut self) {
@@ -45,13 +48,12 @@ impl PlainHook {
             value: self.wanted,
             ..Config::default()
         };
-        let target = Target {
-            view: config.to_view(self.index),
+        let view = config.to_view(self.index);
+        let comparison = Comparison {
             is_current: self.files == self.wanted,
-            is_new: false,
-            can_roll_back: false,
+            ..Comparison::default()
         };
-        self.machine().observe(target);
+        self.deployer().observe(view, comparison);
     }
 }
 
@@ -61,10 +63,10 @@ impl World {
             return;
         };
 
-        if hook.attempt_ends_at.is_some_and(|end| end <= self.now) {
-            self.end_plain_attempt(host, &mut hook);
+        if let Some((_, trial)) = hook.attempt.take_if(|(end, _)| *end <= self.now) {
+            self.end_plain_attempt(host, &mut hook, &trial);
         }
-        if hook.attempt_ends_at.is_none() {
+        if hook.attempt.is_none() {
             let deployment = &self.deployments[0];
             if self.is_connected(host) && hook.index != deployment.index {
                 hook.wanted = deployment.config.value;
@@ -79,52 +81,56 @@ impl World {
 
     fn act_without_rollout(&mut self, hook: &mut PlainHook) {
         let now = self.instant();
+        let facts = HostFacts::default();
         loop {
-            let action = hook.machine().next(now);
-            if let Some(machine) = &hook.machine {
-                show_progress(&mut hook.reported, machine, hook.index);
+            let task = hook.deployer().next(&facts, now);
+            if let Some(deployer) = &hook.deployer {
+                deployer.show_progress(&mut hook.reported, &facts);
             }
 
-            match action {
-                Action::Save(progress) => {
-                    hook.saved = progress;
-                    hook.machine().saved(Ok::<(), &str>(()), now);
-                }
-                Action::Apply => {
-                    hook.reported.attempt = Some(hook.index);
-                    hook.attempt_ends_at =
-                        Some(self.now + *self.random.pick(&[0, 0, 2, 12]) * SECOND);
-                    return;
-                }
-                Action::Wait(_) => return,
-                Action::Send(_) | Action::RollBack => {
-                    panic!("{action:?} without a rollout or a rollback")
-                }
+            if let Task::Run(trial) = task {
+                let duration = *self.random.pick(&[0, 0, 2, 12]) * SECOND;
+                hook.reported.attempt = Some(hook.index);
+                hook.attempt = Some((self.now + duration, trial));
+                return;
             }
+            if matches!(task, Task::Wait(_)) {
+                return;
+            }
+
+            // Such a hook keeps its progress only in memory.
+            assert!(
+                matches!(task, Task::Save(_)),
+                "{task:?} without a rollout or a rollback"
+            );
+            hook.deployer().saved(Ok::<(), &str>(()), now);
         }
     }
 
-    fn end_plain_attempt(&mut self, host: usize, hook: &mut PlainHook) {
+    fn end_plain_attempt(&mut self, host: usize, hook: &mut PlainHook, trial: &Trial) {
         let has_bad_value = hook
             .wanted
             .keys
             .iter()
             .any(|value| self.qualities[*value].breaks_plain_hooks);
-        let outcome = if has_bad_value || hook.broken_until > self.now {
+        let result = if has_bad_value || hook.broken_until > self.now {
             self.note_plain_failure(hook.files, hook.wanted);
-            Outcome::Untouched("the check failed".to_owned())
+            Err(to_failure("check", "the check failed"))
         } else {
             hook.files = hook.wanted;
-            Outcome::Passed
+            Ok(())
         };
+
+        let outcome = hook
+            .deployer()
+            .finish(trial, result, &HostFacts::default(), self.instant())
+            .expect("a change");
         self.trace(format_args!(
             "h{host}/plain tries {}: {outcome:?}",
             hook.wanted.number
         ));
 
-        hook.attempt_ends_at = None;
         end_attempt(&mut hook.reported, hook.index, &outcome);
-        hook.machine().applied(outcome, self.instant());
         hook.show_target();
     }
 }

@@ -2,40 +2,8 @@
 
 use super::hosts::Release;
 use super::{Defect, World};
-use crate::agent::rollout::{Machine, Outcome, Status};
 use crate::fleet::rollout::coordinator::{ReportedHook, SILENCE};
 use crate::fleet::rollout::{Group, HookProgress, KeyScope};
-
-/// Updates the progress between two actions. `index` is that of the keys which the hook has read.
-pub(super) fn show_progress(progress: &mut HookProgress, machine: &Machine, index: u64) {
-    progress.attempt = None;
-    progress.inability = machine.find_inability().cloned();
-
-    if !machine.is_current()
-        && let Some(mut failure) = machine.find_failure()
-    {
-        if let Some(earlier) = &progress.failure {
-            failure.first_index = failure.first_index.min(earlier.first_index);
-        }
-        progress.failure = Some(failure);
-    } else if machine.status() == Status::UpToDate {
-        progress.applied = index;
-        progress.failure = None;
-    }
-}
-
-pub(super) fn end_attempt(progress: &mut HookProgress, index: u64, outcome: &Outcome) {
-    match outcome {
-        Outcome::Passed => {
-            progress.applied = index;
-            progress.failure = None;
-        }
-        Outcome::Untouched(_) | Outcome::Failed(_) | Outcome::Superseded => {
-            progress.abandoned = Some(index)
-        }
-        Outcome::Unable(_) | Outcome::Postponed(_) => {}
-    }
-}
 
 impl World {
     /// Lists the progress of a host's hooks, without their keys. The hook without `rollout` comes last.

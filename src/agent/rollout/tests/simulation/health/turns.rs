@@ -7,21 +7,19 @@ use std::time::Duration;
 use super::announcers::{Life, STOP_DELAY, Stop, Withholding};
 use super::config::{Config, Effect};
 use super::hosts::Release;
-use super::progress::end_attempt;
 use super::services::Process;
+use super::trials::to_failure;
 use super::{Millis, NEVER, SECOND, World};
-use crate::agent::rollout::Outcome;
+use crate::agent::rollout::deployer::{Fault, FaultKind, Trial};
 use crate::agent::rollout::turn::{
     AffectedService, Announcement, AwaitedFollower, Observation, ServiceStatus, StopRequest, Turn,
     TurnAction, TurnEnd, TurnPhase, TurnPlan, UnitProgress,
 };
+use crate::fleet::rollout::Request;
 use crate::fleet::rollout::coordinator::AnnouncerState;
-use crate::fleet::rollout::{Request, TurnTerms};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(25);
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(12);
-
-const DEFAULT_HOLD: Millis = 10 * SECOND;
 
 /// The time for which a service stays withheld after its hook was killed.
 const WITHHOLDING_LEASE: Millis = 15 * SECOND;
@@ -29,77 +27,11 @@ const WITHHOLDING_LEASE: Millis = 15 * SECOND;
 pub(super) struct RunningTurn {
     pub(super) turn: Turn,
     pub(super) confirmation: Option<Request>,
-    config: Config,
-    is_rollback: bool,
-
     has_restarted: bool,
     earlier_withholding: Option<Withholding>,
 }
 
 impl World {
-    pub(super) fn begin_change(&mut self, id: usize) {
-        let config = self.hooks[id].wanted;
-        self.hooks[id].reported.attempt = Some(self.hooks[id].index);
-        if config.effect() == Effect::Rejected {
-            return self.end_change(id, Outcome::Untouched("the check failed".to_owned()));
-        }
-
-        if self.hosts[self.hooks[id].host].release != Release::Current {
-            self.count("turn of an older agent");
-        }
-
-        let mut hold = 0;
-        if let Some(skips_hold) = self.hooks[id]
-            .machine()
-            .queue_status()
-            .map(|queue_status| queue_status.skips_hold)
-        {
-            let default = if skips_hold { 0 } else { DEFAULT_HOLD };
-            hold = self.deployments[self.hooks[id].deployment]
-                .healthy_for
-                .unwrap_or(default);
-            self.note_owed_services(id);
-        }
-        if !self.hooks[id].is_command_pending {
-            let has_verify = self.deployments[self.hooks[id].deployment].has_verify;
-            self.hooks[id].was_failing =
-                (self.read_terms(id).is_degraded && has_verify).then(|| !self.passes_verify(id));
-        }
-
-        self.keep_proven_files(id);
-        self.hooks[id].has_run_rollback = false;
-        let plan = TurnPlan {
-            hold: Duration::from_millis(hold),
-            ..self.plan_turn(id)
-        };
-        self.begin_turn(id, config, plan);
-    }
-
-    pub(super) fn begin_rollback(&mut self, id: usize) {
-        self.note_rollback(id);
-        self.hooks[id].is_command_pending = true;
-
-        let hook = &self.hooks[id];
-        let has_recovered = if self.deployments[hook.deployment].has_verify {
-            self.passes_verify(id)
-        } else {
-            hook.owed.is_empty()
-                || hook
-                    .owed
-                    .iter()
-                    .any(|owed| self.instances[*owed].announcer.has_written)
-        };
-
-        let is_resumed = hook.has_run_rollback && has_recovered;
-        let config = self.choose_rollback_files(id, is_resumed);
-        let plan = TurnPlan {
-            is_rollback: true,
-            is_resumed,
-            ..self.plan_turn(id)
-        };
-        self.begin_turn(id, config, plan);
-    }
-
     pub(super) fn advance_turn(&mut self, id: usize) {
         let Some(mut running) = self.hooks[id].turn.take() else {
             return;
@@ -121,10 +53,7 @@ impl World {
                 TurnAction::Confirm => {
                     self.send_step(id, running.confirmation.clone().expect("a change"))
                 }
-                TurnAction::Replace => {
-                    self.hooks[id].files = Some(running.config);
-                    self.hooks[id].is_command_pending = true;
-                }
+                TurnAction::Replace => self.continue_trial(id, Ok(())),
                 TurnAction::RunCommand => {
                     self.hooks[id].is_restart_queued = self.hooks[id].instance.is_some()
                 }
@@ -141,6 +70,7 @@ impl World {
     /// Ends the turn of a hook that is killed. systemd completes a restart that the command has queued.
     pub(super) fn abandon_turn(&mut self, id: usize) {
         self.hooks[id].turn = None;
+        self.hooks[id].trial = None;
         self.hooks[id].has_run_rollback = false;
 
         let lease = self.find_withholding(id).map(|lease| Withholding {
@@ -171,65 +101,8 @@ impl World {
         }
     }
 
-    /// Drops the earlier files, unless they alone have the values that last succeeded on the whole rollout.
-    fn keep_proven_files(&mut self, id: usize) {
-        let hook = &mut self.hooks[id];
-        let proven = hook
-            .machine()
-            .queue_status()
-            .and_then(|queue_status| queue_status.proven.clone());
-        let is_proven = |files: Config| Some(files.value.number.to_string()) == proven;
-
-        let is_way_back = hook.earlier.is_some_and(is_proven)
-            && !hook.good.is_some_and(is_proven)
-            && hook.earlier != Some(hook.wanted);
-        if !is_way_back || self.hosts[hook.host].release != Release::Current {
-            hook.earlier = None;
-        }
-        hook.returns_to_earlier = false;
-    }
-
-    /// Chooses the earlier files or, if those have just failed, the last that passed on this host.
-    fn choose_rollback_files(&mut self, id: usize, is_resumed: bool) -> Config {
-        let hook = &mut self.hooks[id];
-        if !is_resumed {
-            hook.returns_to_earlier = !hook.returns_to_earlier;
-        }
-
-        if hook.returns_to_earlier
-            && let Some(earlier) = hook.earlier
-        {
-            self.count("rollback past passed files");
-            return earlier;
-        }
-        hook.good.expect("files that passed")
-    }
-
-    fn note_owed_services(&mut self, id: usize) {
-        for instance in self.list_affected(id) {
-            let announcer = &self.instances[instance].announcer;
-            if announcer.life == Life::Running
-                && announcer.has_written
-                && !self.hooks[id].owed.contains(&instance)
-            {
-                self.hooks[id].owed.push(instance);
-            }
-        }
-    }
-
-    fn read_terms(&mut self, id: usize) -> TurnTerms {
-        if self.hosts[self.hooks[id].host].release != Release::Current {
-            return TurnTerms::default();
-        }
-        self.hooks[id]
-            .machine()
-            .queue_status()
-            .and_then(|queue_status| queue_status.terms.clone())
-            .unwrap_or_default()
-    }
-
-    fn plan_turn(&mut self, id: usize) -> TurnPlan {
-        let terms = self.read_terms(id);
+    fn plan_turn(&self, id: usize, trial: &Trial) -> TurnPlan {
+        let terms = &trial.terms.granted;
         let hook = &self.hooks[id];
         let services = hook
             .owed
@@ -245,23 +118,22 @@ impl World {
             });
 
         TurnPlan {
-            has_verify: self.deployments[hook.deployment].has_verify,
+            is_rollback: trial.kind.is_return(),
+            is_resumed: trial.terms.is_resumed,
+            hold: trial.terms.hold,
+            has_verify: self.deployments[hook.deployment].has_verify && !trial.terms.skips_verify,
             command_timeout: COMMAND_TIMEOUT,
             verify_timeout: VERIFY_TIMEOUT,
             withholds: self.names_services(id),
             is_overridden: terms.is_overridden,
             services: services.collect(),
-            ..TurnPlan::default()
         }
     }
 
-    fn begin_turn(&mut self, id: usize, config: Config, plan: TurnPlan) {
+    pub(super) fn begin_turn(&mut self, id: usize, trial: &Trial) {
         let running = RunningTurn {
-            is_rollback: plan.is_rollback,
-            turn: Turn::new(plan, self.instant()),
-            confirmation: self.hooks[id].machine().to_confirmation(),
-            config,
-
+            turn: Turn::new(self.plan_turn(id, trial), self.instant()),
+            confirmation: trial.terms.confirmation.clone(),
             has_restarted: false,
             earlier_withholding: self
                 .find_withholding(id)
@@ -286,68 +158,33 @@ impl World {
 
     fn end_turn(&mut self, id: usize, running: &RunningTurn, end: TurnEnd) {
         self.trace(format_args!("the turn of hook {id} ends: {end:?}"));
-        let now = self.instant();
         let hook = &mut self.hooks[id];
         hook.response_deadline = None;
-        if !running.is_rollback {
-            let is_return = matches!(end, TurnEnd::NotBack(_));
-            hook.failed_step = if is_return { "return" } else { "" };
-        }
 
-        let outcome = match end {
-            TurnEnd::Passed | TurnEnd::PassedWithout(_) => {
-                if hook.files != hook.good {
-                    hook.earlier = if running.is_rollback {
-                        None
-                    } else {
-                        hook.earlier.or(hook.good)
-                    };
-                }
-                hook.good = hook.files;
-                hook.is_command_pending = false;
-                Outcome::Passed
-            }
+        let trial = hook.trial.as_mut().expect("a running trial");
+        trial.findings.is_after_command = matches!(
+            running.turn.phase(),
+            TurnPhase::Verifying | TurnPhase::Returning
+        );
+
+        let reason = format!("{end:?}");
+        let result = match end {
+            TurnEnd::Passed | TurnEnd::PassedWithout(_) => Ok(()),
             TurnEnd::Postponed(reason) => {
                 self.count("postponed turn");
                 self.withhold(id, running.earlier_withholding);
-                Outcome::Postponed(reason)
+                Err(Fault::new(FaultKind::Postponed, &reason))
             }
-            TurnEnd::Superseded => Outcome::Superseded,
-            TurnEnd::CommandFailed
-            | TurnEnd::VerifyFailed
-            | TurnEnd::Relapsed(_)
-            | TurnEnd::NotBack(_) => Outcome::Failed(format!("{end:?}")),
+            TurnEnd::Superseded => Err(Fault::new(FaultKind::Superseded, &reason)),
+            TurnEnd::CommandFailed => Err(to_failure("command", &reason)),
+            TurnEnd::VerifyFailed => Err(to_failure("verify", &reason)),
+            TurnEnd::Relapsed(_) => Err(to_failure("hold", &reason)),
+            TurnEnd::NotBack(_) => Err(to_failure("return", &reason)),
         };
-
-        let hook = &mut self.hooks[id];
-        if !hook.is_command_pending {
-            hook.owed.clear();
-        }
-        if !running.is_rollback {
-            return self.end_change(id, outcome);
-        }
-
-        let result = if hook.is_command_pending {
-            Err("it did not pass")
-        } else {
-            Ok(())
-        };
-        hook.has_run_rollback = result.is_err() && running.turn.phase() != TurnPhase::Command;
-        hook.machine().rolled_back(result, now);
-        self.show_target(id);
+        self.continue_trial(id, result);
     }
 
-    fn end_change(&mut self, id: usize, outcome: Outcome) {
-        let now = self.instant();
-        self.check_outcome(id, &outcome);
-
-        let hook = &mut self.hooks[id];
-        end_attempt(&mut hook.reported, hook.index, &outcome);
-        hook.machine().applied(outcome, now);
-        self.show_target(id);
-    }
-
-    fn passes_verify(&self, id: usize) -> bool {
+    pub(super) fn passes_verify(&self, id: usize) -> bool {
         let hook = &self.hooks[id];
         match hook.instance.map(|instance| &self.instances[instance]) {
             Some(instance) => {
@@ -388,7 +225,10 @@ impl World {
             is_cluster_down: !is_connected && release == Release::Current,
             has_newer_files: has_other_value
                 && is_connected
-                && release != Release::Oldest
+                && hook
+                    .trial
+                    .as_ref()
+                    .is_some_and(|trial| trial.terms.can_be_superseded)
                 && hook.good.is_some(),
             services: services.collect(),
         }

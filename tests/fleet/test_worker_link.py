@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from fixture.fleet import NO_ELECTIONS, Fleet, repeating, request, send
-from fixture.gateway import UNAVAILABLE, NoAnswer, Refused, encode, to_range
+from fixture.gateway import NoAnswer, encode, to_range
 from fixture.network import shut_down, spawn
 from fixture.processes import TIMEOUT, pause, wait_for
 from fixture.worker import Worker, count_connections, count_unaccepted
@@ -120,7 +120,7 @@ def test_liveness_checks_stay_on_the_host(alone):
     wait_for(lambda: check_liveness(worker).status == 200, "the check passes again")
 
 
-def test_streams_end_at_a_member_without_a_quorum_that_still_names_its_leader(start_cluster):
+def test_streams_leave_a_member_without_a_quorum_that_still_names_its_leader(start_cluster):
     cluster = start_cluster(has_network=True, election_ms=50_000)
     follower = cluster.follower()
     worker = Worker(cluster, follower)
@@ -134,9 +134,8 @@ def test_streams_end_at_a_member_without_a_quorum_that_still_names_its_leader(st
 
         with cluster.network.isolate(in_use):
             assert v2_watch.read() == b""
-            with pytest.raises(Refused) as ended:
-                v3_watch.read()
-            assert ended.value.code == UNAVAILABLE
+            cluster.leader().gateway.put("idle", "1")
+            assert v3_watch.read()["events"][0]["kv"]["value"] == encode("1")
             assert worker.find_member() is not in_use
             assert request(connect(in_use), "GET", "/v2/leader")[0] == 200
 
@@ -245,8 +244,19 @@ def test_a_worker_returns_to_its_member_without_failing_a_request(start_cluster)
 
     with unread, repeating(append) as results, open_watch(worker, "late") as long_poll:
         substitute = worker.find_member()
-        home.start()
-        wait_for(lambda: worker.find_member() is home, "the worker returns", 3 * TIMEOUT)
+        with (
+            open_watch(worker, "kept", "&stream=true") as v2_stream,
+            worker.gateway.open("watch", {"create_request": to_range("kept")}) as v3_stream,
+        ):
+            assert v3_stream.read()["created"]
+            home.start()
+            wait_for(lambda: worker.find_member() is home, "the worker returns", 3 * TIMEOUT)
+
+            put(worker, "kept", "2")
+            worker.gateway.put("kept", "3")
+            assert v2_stream.read(15) == b'{"action":"set"'
+            assert v3_stream.read()["events"][0]["kv"]["value"] == encode("3")
+
         assert json.load(unread)["node"]["value"] == large_value
         wait_for(lambda: count_connections(worker.process, substitute.client_port) == 0, "the old connection closes")
 

@@ -1,48 +1,32 @@
 //! Forwarding of v3 calls. All go to a member as gRPC, those of the gateway with messages in JSON, so that thousands of
 //! streams share a connection. As in v2, a read is retried at every member, and a write only while none has received it.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
+use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use http_body_util::{BodyExt, StreamBody};
-use hyper::body::Frame;
-use hyper::header::{CONTENT_TYPE, HeaderValue, TE, VIA};
 use hyper::http::request::Parts;
-use hyper::{Request, Uri};
-use tokio::sync::oneshot;
 use tonic::Status;
 
 use super::ProxyApi;
-use super::channels::Channel;
+use super::exchange::{exchange, select_metadata};
 use super::forward::{HEAD_TIMEOUTS, describe_failure};
 use super::messages::SendError;
 use super::upstream::Upstream;
-use crate::fleet::history::CLAIM_HEADER;
-use crate::grpc::{Format, Handler, Method, require_known_service, to_frame, to_health};
+use super::watch::{WatchCall, WatchRequests};
+use crate::cluster::Address;
+use crate::grpc::{Format, Handler, Messages, Method, require_known_service, to_frame, to_health};
 use crate::http::Source;
-use crate::http::auth::caller::{VIA_PROXY, is_via_proxy};
-use crate::http::auth::enrolled::AS_HOST;
-use crate::http::v3::reader::{Reader, read_status};
-use crate::http::v3::{Payload, grpc};
+use crate::http::auth::caller::is_via_proxy;
+use crate::http::v3::{Payload, requires_leader};
+use crate::net::watch::is_own_client;
 use crate::proto::{HealthCheckRequest, Member, MemberListResponse, StatusResponse};
 use crate::store::mvcc::Error;
 
-/// The metadata that is forwarded.
-const METADATA: [&str; 7] = [
-    CLAIM_HEADER,
-    "authorization",
-    "token",
-    "hasleader",
-    "grpc-timeout",
-    "grpc-metadata-token",
-    "grpc-metadata-hasleader",
-];
+const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
-/// The streams that clients open again by themselves. All other calls postpone a planned change of the member.
-const RESUMABLE: [&str; 2] = [
-    "/etcdserverpb.Watch/Watch",
-    "/etcdserverpb.Lease/LeaseKeepAlive",
-];
+/// The streams that have no end. All other calls postpone a planned change of the member.
+const ENDLESS: [&str; 2] = [WATCH, "/etcdserverpb.Lease/LeaseKeepAlive"];
 
 impl ProxyApi {
     /// Runs a call at the first member that takes it.
@@ -56,7 +40,7 @@ impl ProxyApi {
         format: Format,
         head: &Parts,
         source: &Source,
-        requests: Payload,
+        mut requests: Payload,
     ) -> Result<Payload, Status> {
         if is_via_proxy(&head.headers) {
             return Err(Status::failed_precondition(
@@ -79,11 +63,19 @@ impl ProxyApi {
             ));
         }
 
+        // Let our own clients resume their watches themselves. A hook must notice a member's
+        // restart, because it then lists its keys again.
+        let resumes_itself = is_own_client(&head.headers);
+        let mut watch = None;
+        if method.path == WATCH && !resumes_itself {
+            watch = Some(WatchRequests::intercept(&mut requests));
+        }
+
         let upstream = &self.upstream;
         let running = Arc::clone(&upstream.requests).read_owned().await;
         let mut requests = Some(requests);
         let mut reasons = Vec::new();
-        let as_host = self.acts_as_host(source, &head.headers);
+        let metadata = select_metadata(&head.headers, self.acts_as_host(source, &head.headers));
         let route = upstream.route.borrow().clone();
 
         for member in route.members {
@@ -111,7 +103,7 @@ impl ProxyApi {
                 }
             };
             let result = tokio::select! {
-                result = exchange(upstream, channel.clone(), method, format, (head, as_host), sent) => result,
+                result = exchange(upstream, channel.clone(), method, format, &metadata, sent) => result,
                 reason = given_up => Err(SendError::Unknown(reason.to_owned())),
             };
 
@@ -131,11 +123,27 @@ impl ProxyApi {
                     return remove_member_id(format, &status);
                 }
                 Ok(Ok(Payload::One(response))) => return to_frame(&response).map(Payload::One),
-                Ok(Ok(Payload::Many(responses))) if !RESUMABLE.contains(&method.path) => {
+                Ok(Ok(Payload::Many(responses))) if !ENDLESS.contains(&method.path) => {
                     let holding = responses.inspect(move |_| {
                         let _held_by_the_stream = &running;
                     });
                     return Ok(Payload::Many(StreamExt::boxed(holding)));
+                }
+                Ok(Ok(Payload::Many(mut responses))) => {
+                    if let Some(watch) = watch {
+                        let call = WatchCall {
+                            upstream: Arc::clone(upstream),
+                            method,
+                            format,
+                            metadata,
+                            cluster: route.cluster,
+                            requires_leader: requires_leader(head),
+                        };
+                        responses = watch.relay(call, responses);
+                    } else if resumes_itself {
+                        responses = end_at_move(Arc::clone(upstream), member, responses);
+                    }
+                    return Ok(Payload::Many(responses));
                 }
                 // The code with which a client may repeat the call at another endpoint.
                 Ok(Err(status))
@@ -167,6 +175,24 @@ impl ProxyApi {
             &reasons,
         )))
     }
+}
+
+/// Ends a stream when the proxy leaves `member`, so that its client follows, and the load spreads.
+fn end_at_move(
+    upstream: Arc<Upstream>,
+    member: Address,
+    responses: Messages<Bytes>,
+) -> Messages<Bytes> {
+    let state = (upstream, member, responses);
+    let responses = stream::unfold(state, |(upstream, member, mut responses)| async move {
+        let next = tokio::select! {
+            biased;
+            next = responses.next() => next?,
+            () = upstream.abandoned(&member) => Err(Status::unavailable("the proxy has changed to another member")),
+        };
+        Some((next, (upstream, member, responses)))
+    });
+    responses.boxed()
 }
 
 /// Serves gRPC's health service. Like `/livez`, it is about this process and needs no member.
@@ -211,74 +237,4 @@ fn replace_client_urls(format: Format, list: &[u8], url: &str) -> Result<Payload
         member.client_urls.push(url.to_owned());
     }
     Ok(Payload::One(format.encode(&list)?.into()))
-}
-
-/// Sends a call. Returns the member's error, its one response without the prefix, or its stream.
-async fn exchange(
-    upstream: &Arc<Upstream>,
-    channel: Arc<Channel>,
-    method: Method,
-    format: Format,
-    (head, as_host): (&Parts, bool),
-    requests: Payload,
-) -> Result<Result<Payload, Status>, SendError> {
-    // A malformed request resets the stream to the member, and is the reason that the client must see.
-    let malformed = Arc::new(OnceLock::new());
-    let noted = malformed.clone();
-    // The requests end with the responses: while hyper holds them, the client's stream cannot be reset.
-    let (responding, ended) = oneshot::channel::<()>();
-    let frames = requests
-        .into_stream()
-        .take_until(ended)
-        .map(move |request| {
-            let frame = request.and_then(|request| to_frame(&request));
-            frame
-                .map(Frame::data)
-                .inspect_err(|status| drop(noted.set(status.clone())))
-        });
-    let mut request = Request::new(StreamBody::new(frames).boxed_unsync());
-    *request.method_mut() = hyper::Method::POST;
-    *request.uri_mut() = Uri::from_static(method.path);
-    let headers = request.headers_mut();
-    headers.insert(CONTENT_TYPE, grpc::content_type(format));
-    headers.insert(TE, HeaderValue::from_static("trailers"));
-    headers.insert(VIA, VIA_PROXY);
-    headers.extend(as_host.then_some(AS_HOST));
-    for name in METADATA {
-        if let Some(value) = head.headers.get(name) {
-            headers.insert(name, value.clone());
-        }
-    }
-
-    let response = channel.send(request).await;
-    if let Some(status) = malformed.get() {
-        return Ok(Err(status.clone()));
-    }
-    let response = response?;
-    if let Some(Err(status)) = read_status(response.headers()) {
-        return Ok(Err(status));
-    }
-    let mut reader = Reader::of_response(response.into_body());
-    if matches!(method.handler, Handler::Unary(_)) {
-        let response = reader
-            .single()
-            .await
-            .map_err(|status| SendError::Unknown(status.message().to_owned()))?;
-        return Ok(Ok(Payload::One(response.unwrap_or_default())));
-    }
-    let state = (reader, upstream.clone(), channel, malformed, responding);
-    let responses = stream::unfold(
-        state,
-        |(mut reader, upstream, channel, malformed, responding)| async move {
-            let next = tokio::select! {
-                biased;
-                next = reader.next() => next?.and_then(|response| to_frame(&response)),
-                () = channel.lost() => Err(Status::unavailable("the proxy has lost its connection to the member")),
-                _ = upstream.abandoned(&channel.member) => Err(Status::unavailable("the proxy has changed to another member")),
-            };
-            let next = next.map_err(|status| malformed.get().cloned().unwrap_or(status));
-            Some((next, (reader, upstream, channel, malformed, responding)))
-        },
-    );
-    Ok(Ok(Payload::Many(responses.boxed())))
 }

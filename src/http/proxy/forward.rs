@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::connection::Connection;
 use super::messages::SendError;
-use super::relay::{Relay, is_watch, make_continuation};
+use super::relay::{Relay, is_stream, is_watch, make_continuation};
 use super::upstream::Upstream;
 use crate::cluster::Address;
 use crate::http::auth::caller::{FROM_SOCKET, VIA_PROXY};
@@ -22,6 +22,7 @@ use crate::http::v2::about::with_target;
 use crate::http::v2::params::Rejection;
 use crate::membership::client::list_reasons;
 use crate::net::http::root_cause;
+use crate::net::watch::is_own_client;
 
 const FORM: HeaderValue = HeaderValue::from_static("application/x-www-form-urlencoded");
 
@@ -166,7 +167,8 @@ async fn exchange(
             connection,
             events: content,
             continuation: make_continuation(request, &head.headers),
-            is_finishing: false,
+            attachment: upstream.attachments.attach(member),
+            ends_at_move: is_stream(request) && is_own_client(request.headers()),
         };
         return Ok(Response::from_parts(head, relay.into_body()));
     }

@@ -1,15 +1,18 @@
 //! The client API of a proxy: it serves health checks and `/v2/machines` itself, and forwards the rest.
 
+mod attachments;
 mod calls;
 mod channels;
 mod connection;
 mod dialer;
+mod exchange;
 mod forward;
 mod liveness;
 mod messages;
 mod relay;
 mod renewals;
 mod upstream;
+mod watch;
 
 use std::sync::Arc;
 use std::time::Instant;

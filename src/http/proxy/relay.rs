@@ -9,8 +9,9 @@ use hyper::body::Incoming;
 use hyper::{HeaderMap, Method, Request};
 use tokio::time::timeout;
 
+use super::attachments::Attachment;
 use super::connection::Connection;
-use super::upstream::{Departure, Upstream};
+use super::upstream::Upstream;
 use crate::cluster::Address;
 use crate::http::http1::body::Body;
 
@@ -22,8 +23,9 @@ pub(super) struct Relay {
     pub(super) events: Incoming,
     /// The request that continues a long poll at another member, until the first byte of its response arrives.
     pub(super) continuation: Option<Box<Request<Full<Bytes>>>>,
-    /// Whether it is a long poll whose response has begun.
-    pub(super) is_finishing: bool,
+    pub(super) attachment: Attachment,
+    /// Whether it is a stream of our own client, which resumes it at the new member. Other streams stay at their member.
+    pub(super) ends_at_move: bool,
 }
 
 impl Relay {
@@ -37,17 +39,16 @@ impl Relay {
                 biased;
                 frame = self.events.frame() => frame,
                 () = self.connection.lost() => return None,
-                departure = self.upstream.abandoned(&self.member) => {
-                    if departure == Departure::Failure {
+                () = self.attachment.failed() => return None,
+                () = self.upstream.abandoned(&self.member), if self.ends_at_move || self.continuation.is_some() => {
+                    if self.ends_at_move {
                         return None;
                     }
-                    if !self.is_finishing {
-                        Box::pin(self.follow_move()).await?;
-                        continue;
+                    if Box::pin(self.follow_move()).await.is_none() {
+                        // Stay at the old member, which still works.
+                        self.continuation = None;
                     }
-
-                    // Take the rest of the event from the old member, which still works.
-                    Box::pin(timeout(self.upstream.time_limit, self.events.frame())).await.ok()?
+                    continue;
                 }
             };
             let Some(frame) = frame else {
@@ -58,7 +59,7 @@ impl Relay {
             // HTTP/2 may end with an empty frame, and an empty chunk would be a second end in HTTP/1.
             let data = frame.ok()?.into_data().ok()?;
             if !data.is_empty() {
-                self.is_finishing |= self.continuation.take().is_some();
+                self.continuation = None;
                 return Some((data, self));
             }
         }
@@ -68,18 +69,19 @@ impl Relay {
     async fn follow_move(&mut self) -> Option<()> {
         let request = self.continuation.as_deref()?.clone();
         let route = self.upstream.route.borrow().clone();
-        self.member = route.members.into_iter().next()?;
+        let member = route.members.into_iter().next()?;
 
-        let connecting = self
-            .upstream
-            .connect_for(&request, &self.member, &route.cluster);
-        self.connection = connecting.await.ok()?;
-        let response = timeout(self.upstream.time_limit, self.connection.send(request)).await;
+        let connecting = self.upstream.connect_for(&request, &member, &route.cluster);
+        let mut connection = connecting.await.ok()?;
+        let response = timeout(self.upstream.time_limit, connection.send(request)).await;
         let response = response.ok()?.ok()?;
         if !response.status().is_success() {
             return None;
         }
 
+        self.attachment = self.upstream.attachments.attach(&member);
+        self.member = member;
+        self.connection = connection;
         self.events = response.into_body();
         Some(())
     }
@@ -90,12 +92,16 @@ pub(super) fn is_watch<B>(request: &Request<B>) -> bool {
         && find_parameter(request, "wait").is_some_and(|wait| wait != "false")
 }
 
+pub(super) fn is_stream<B>(request: &Request<B>) -> bool {
+    find_parameter(request, "stream").is_some_and(|stream| stream != "false")
+}
+
 /// Returns the request that waits for the same event as a long poll whose response has these headers; none for a stream.
 pub(super) fn make_continuation(
     request: &Request<Full<Bytes>>,
     response: &HeaderMap,
 ) -> Option<Box<Request<Full<Bytes>>>> {
-    if find_parameter(request, "stream").is_some_and(|stream| stream != "false") {
+    if is_stream(request) {
         return None;
     }
 

@@ -2,7 +2,6 @@
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -14,6 +13,7 @@ use tokio::net::lookup_host;
 use tokio::sync::{Notify, RwLock, watch};
 use tokio::time::timeout;
 
+use super::attachments::Attachments;
 use super::channels::Channel;
 use super::connection::Connection;
 use super::dialer::Dialer;
@@ -70,8 +70,7 @@ pub(crate) struct Upstream {
     pub(crate) disturbed: Arc<Notify>,
     /// The timeout for connecting, and for requests that a member serves without the cluster.
     pub(crate) time_limit: Duration,
-    /// Whether the last change of the route was planned. The lock of `route` orders all access.
-    was_planned: AtomicBool,
+    pub(crate) attachments: Attachments,
 }
 
 impl Upstream {
@@ -84,7 +83,7 @@ impl Upstream {
             requests: Arc::default(),
             disturbed,
             time_limit,
-            was_planned: AtomicBool::new(false),
+            attachments: Attachments::default(),
         }
     }
 
@@ -180,9 +179,13 @@ impl Upstream {
     /// Replaces the route. `departure` matters only if that changes the member in use.
     pub(crate) fn set_route(&self, new: Route, departure: Departure) {
         self.route.send_modify(|route| {
+            if let Some(old) = route.members.first()
+                && new.members.first() != Some(old)
+                && departure == Departure::Failure
+            {
+                self.attachments.fail(old);
+            }
             *route = new;
-            self.was_planned
-                .store(departure == Departure::Planned, Ordering::Relaxed);
         });
     }
 
@@ -194,25 +197,19 @@ impl Upstream {
                 return false;
             };
 
+            self.attachments.fail(&route.members[0]);
             route.members.rotate_left(position);
-            self.was_planned.store(false, Ordering::Relaxed);
             self.disturbed.notify_one();
             true
         });
     }
 
     /// Waits until `member` was given up for another.
-    pub(super) async fn abandoned(&self, member: &Address) -> Departure {
+    pub(super) async fn abandoned(&self, member: &Address) {
         let mut route = self.route.subscribe();
-        let _locked = route
+        let _ = route
             .wait_for(|route| route.members.first() != Some(member))
             .await;
-
-        if self.was_planned.load(Ordering::Relaxed) {
-            Departure::Planned
-        } else {
-            Departure::Failure
-        }
     }
 
     /// Waits until a request to `member` has no more prospect of a response.

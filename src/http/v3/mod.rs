@@ -412,7 +412,7 @@ pub(super) fn requires_leader(head: &Parts) -> bool {
     })
 }
 
-fn no_leader() -> Status {
+pub(super) fn no_leader() -> Status {
     Status::unavailable("etcdserver: no leader")
 }
 

@@ -8,6 +8,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -185,6 +186,7 @@ impl Tracker {
             if let Some(in_use) = &self.last {
                 self.upstream.dialer.close_unused(&in_use.address);
             }
+            self.check_former_members().await;
             self.return_home().await;
 
             let pause = self.interval().saturating_sub(checked.elapsed());
@@ -238,6 +240,31 @@ impl Tracker {
             }
         }
         is_healthy
+    }
+
+    /// Polls the members that no longer receive requests, but still serve streams.
+    async fn check_former_members(&self) {
+        let route = self.upstream.route.borrow().clone();
+        let Some(in_use) = route.members.first() else {
+            return;
+        };
+        let poller = Poller {
+            reports: None,
+            ..self.poller(&route)
+        };
+        let time_limit = self.interval();
+
+        let attachments = &self.upstream.attachments;
+        let checks = attachments
+            .list_former(in_use)
+            .into_iter()
+            .map(|member| async move {
+                // Add a hard timeout, so that the next check of the member in use is on time.
+                let polling = poller.poll_healthy(&member, Freshness::Recent, time_limit);
+                let is_healthy = matches!(timeout(time_limit, polling).await, Ok(Some(_)));
+                attachments.record_check(&member, is_healthy);
+            });
+        join_all(checks).await;
     }
 
     /// Makes `member` the destination of future requests, and saves the list of cluster members

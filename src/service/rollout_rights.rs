@@ -16,7 +16,7 @@ use crate::store::{Path, Store};
 /// Lists the rollouts that the caller is allowed to see.
 ///
 /// A rollout is visible if the caller can read one of its keys. It is also visible if its keys
-/// overlap one of the requested `prefixes`, and the caller can read below that prefix.
+/// overlap a requested prefix of the same keyspace, and the caller can read below that prefix.
 pub(super) fn list_visible(
     store: &Store,
     caller: &Principal,
@@ -34,7 +34,9 @@ pub(super) fn list_visible(
             .keys
             .iter()
             .any(|key| may_follow(store, caller, rollout.group.api, key))
-            || readable.iter().any(|(_, prefix)| rollout.overlaps(prefix))
+            || readable
+                .iter()
+                .any(|(api, prefix)| *api == rollout.group.api && rollout.overlaps(prefix))
     });
 
     if !may_read_drains(store, caller) {
@@ -89,10 +91,9 @@ pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&
     for (host, key) in instances {
         let key = format!("/{key}");
         let (directory, name) = key.rsplit_once('/').unwrap_or_default();
-        let is_readable = |api| may_use_key(store, caller, Permission::Read, api, &key);
         // Leave the key visible if it ends in the host's name, because the caller can see host
         // names anyway.
-        if name == host || is_readable(Api::V2) || is_readable(Api::V3) {
+        if name == host || may_read_instance(store, caller, directory, &key) {
             continue;
         }
 
@@ -100,6 +101,18 @@ pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&
             **text = text.replace(&key, &format!("{directory}/*"));
         }
     }
+}
+
+/// Returns whether the caller may read an instance's key in each keyspace that has its service.
+fn may_read_instance(store: &Store, caller: &Principal, directory: &str, key: &str) -> bool {
+    // The records do not name the keyspace, and the key itself may be withdrawn. A v2 directory
+    // outlasts its keys, so a service without one is in v3.
+    let is_in_v2 = Path::parse(directory).is_ok_and(|path| store.is_directory(&path));
+    let siblings = KeyRange::prefix(format!("{directory}/").as_bytes());
+    let is_in_v3 = !is_in_v2 || store.keyspace().has_keys(&siblings);
+
+    let is_readable = |api| may_use_key(store, caller, Permission::Read, api, key);
+    (!is_in_v2 || is_readable(Api::V2)) && (!is_in_v3 || is_readable(Api::V3))
 }
 
 /// Lists the rollout's messages that may mention a service instance's key, so that the key can be

@@ -124,6 +124,21 @@ def test_a_reader_of_some_keys_follows_a_halt_without_its_output(hosts, api):
     assert output.endswith("é\\x1b[2J hunter2") and len(output.encode()) <= 2048
 
 
+def test_a_reader_of_one_keyspace_sees_no_rollout_of_the_other(hosts):
+    member, w1, _ = hosts
+    for api in "v2", "v3":
+        take_step(w1, "applied", group={"api": api, "key": "/config/shop", "hook": "shop"})
+    member.ctl("v3", "role", "add", "ci")
+    member.ctl("v3", "role", "grant-permission", "ci", "--prefix", "read", "/config/")
+    files = member.fleet.add_client("ci", "ci")
+
+    body = {"prefixes": [["v2", "/config"], ["v3", "/config"]]}
+    queried = call(connect(member.port, files), "POST", "/v2/rollouts/query", body)
+    listed = call(connect(member.port, files), "GET", "/v2/rollouts")
+    for overview in queried, listed:
+        assert {rollout["api"] for rollout in overview["rollouts"]} == {"v3"}
+
+
 def test_a_local_reader_cannot_act_for_a_hook_of_root(hosts):
     member, w1, w2 = hosts
     user = {"user": "eve", "password": "secret", "roles": ["reader"]}

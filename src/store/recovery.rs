@@ -6,6 +6,7 @@
 
 use super::mvcc::Revision;
 use super::{History, Store, WallTime};
+use crate::cluster::ClusterVersion;
 
 /// The amount by which a recovery advances the index or revision if it cannot derive the new value
 /// from the wall clock.
@@ -86,7 +87,7 @@ impl Store {
     /// Returns the new value of a counter (the v3 revision or the audit record ID) after a recovery
     /// at the time `now`. The counter jumps ahead of `current`, because the cluster may have issued
     /// higher values that the recovered data lacks.
-    pub(super) fn skip_by_clock(&self, current: u64, now: WallTime) -> u64 {
+    fn skip_by_clock(&self, current: u64, now: WallTime) -> u64 {
         choose_revision(current, self.read_wall_clock(), now.as_nanos())
     }
 
@@ -101,7 +102,28 @@ impl Store {
         //
         // If no recovery has set the index from the clock, the index is so small that the
         // subtraction saturates, and the result is 0.
-        (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS
+        let by_clock =
+            (self.index.saturating_mul(1000)).saturating_sub(REVISION_EPOCH) / REVISION_NANOS;
+
+        // A recovery with a clock before the epoch has still made the index jump. Members before
+        // cluster version 7 skip no ID in that case, and all members must agree.
+        let was_recovered = self.index >= SKIPPED;
+        if by_clock == 0 && was_recovered && self.version >= ClusterVersion::V7 {
+            return SKIPPED + self.index / 1000;
+        }
+        by_clock
+    }
+
+    /// Returns the audit record ID after which a recovery at the time `now` continues.
+    pub(super) fn skip_ids(&self, last: u64, now: WallTime) -> u64 {
+        let skipped = self.skip_by_clock(last, now);
+        if skipped != last.saturating_add(SKIPPED) {
+            return skipped;
+        }
+
+        // The clock is behind the data, so every restore of this backup would skip the same amount.
+        // Add the time in milliseconds, which tells those restores apart.
+        skipped.saturating_add(now.as_nanos() / 1_000_000)
     }
 
     /// Returns the wall time of the last applied log entry, in Unix nanoseconds.

@@ -159,7 +159,7 @@ impl Store {
 
         // Make the record IDs jump ahead, so that no ID of the old cluster is reused.
         let last = self.audit.last_id;
-        self.audit.last_id = self.skip_by_clock(last, now);
+        self.audit.last_id = self.skip_ids(last, now);
 
         let author = Author {
             by: format!("member {member}"),

@@ -414,6 +414,30 @@ fn a_restore_from_below_version_5_repeats_no_id() {
 }
 
 #[test]
+fn restores_with_an_old_clock_repeat_no_id() {
+    const JUNE_2024: u64 = 1_717_200_000;
+
+    for version in [ClusterVersion::V4, ClusterVersion::V6] {
+        let ids = [60, JUNE_2024, JUNE_2024 + 60].map(|seconds| {
+            let mut site = Site::at(version, Api::V2);
+            let now = WallTime::from_nanos(seconds * 1_000_000_000);
+            site.store.skip_to(now);
+            site.store.record_recovery("restore", "n1", now);
+            site.store.upgrade(ClusterVersion::V7);
+            site.apply(&[("/s/a", "1")])
+                .expect("applied")
+                .id
+                .expect("an ID")
+        });
+        assert!(ids[0] > 1_000_000_000, "{ids:?}");
+        assert!(
+            ids.is_sorted_by(|earlier, later| earlier + 10_000 < *later),
+            "{ids:?}"
+        );
+    }
+}
+
+#[test]
 fn commands_and_the_image_keep_their_bytes() {
     let mut site = Site::new(Api::V2);
     for api in APIS {

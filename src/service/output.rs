@@ -8,6 +8,8 @@
 //! - Every hook puts the output in the host's status report, so that it survives a restart of the
 //!   members.
 
+use std::collections::BTreeMap;
+
 use futures_util::future::join_all;
 
 use super::Service;
@@ -89,8 +91,17 @@ impl Service {
             return Vec::new();
         };
 
-        let failures = heard.report.items.hooks.iter().filter_map(|hook| {
-            let failure = hook.failure.as_ref()?;
+        // A hook's own failure is later than that of a removed hook with the same name.
+        let hooks = &heard.report.items.hooks;
+        let removed = hooks.iter().flat_map(|hook| &hook.removed_hooks);
+        let mut by_hook = BTreeMap::from_iter(removed.map(|hook| (&hook.name, &hook.failure)));
+        by_hook.extend(
+            hooks
+                .iter()
+                .filter_map(|hook| Some((&hook.name, hook.failure.as_ref()?))),
+        );
+
+        let failures = by_hook.into_iter().filter_map(|(hook, failure)| {
             let keys = &failure.keys;
             let reads_some = keys
                 .iter()
@@ -105,7 +116,7 @@ impl Service {
             let output = to_text(&store, &failure.output);
             let may_read_output = is_root || reads_all && failure.output.is_for_readers;
             Some(ListedFailure {
-                hook: hook.name.clone(),
+                hook: hook.clone(),
                 step: failure.step.clone(),
                 reason: failure.reason.clone(),
                 time: failure.time,

@@ -11,6 +11,8 @@ use sd_notify::NotifyState;
 
 use super::status::{self, EXTENSION, HookStatus, Statuses};
 use crate::client::report::Publisher;
+use crate::fleet::hook_keys::SOURCE_NAME;
+use crate::fleet::report::{REMOVED_HOOKS_MAX, RemovedHook};
 use crate::host::atomic_file;
 use crate::util::tick::aligned_interval;
 
@@ -126,7 +128,29 @@ impl Notify {
     /// Removes the status of a deleted hook. The readiness notification to systemd no longer waits
     /// for that hook.
     pub(super) fn remove(&self, name: &str) {
-        self.hooks.borrow_mut().remove(name);
+        let mut hooks = self.hooks.borrow_mut();
+
+        // Keep the last failure of a hook from a key. The undo of a new hook removes that hook,
+        // possibly before any report has carried the cause.
+        if let Some(HookStatus {
+            source: Some(_),
+            failure: Some(failure),
+            ..
+        }) = hooks.remove(name)
+            && let Some(loader) = hooks.get_mut(SOURCE_NAME)
+        {
+            let removed = &mut loader.removed_hooks;
+            removed.retain(|hook| hook.name != name);
+            removed.insert(
+                0,
+                RemovedHook {
+                    name: name.to_owned(),
+                    failure,
+                },
+            );
+            removed.truncate(REMOVED_HOOKS_MAX);
+        }
+
         self.changed.borrow_mut().insert(String::from(name));
         self.mark_started(name);
     }

@@ -27,6 +27,17 @@ pub(crate) struct StepFailure {
     pub(crate) output: StepOutput,
 }
 
+/// The most removed hooks whose failures a host reports.
+pub(crate) const REMOVED_HOOKS_MAX: usize = 4;
+
+/// The last failure of a hook whose key was removed, as by the undo of the change that added it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct RemovedHook {
+    pub(crate) name: String,
+    pub(crate) failure: StepFailure,
+}
+
 /// A failure, with as much of its output as the caller may read.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -49,6 +60,13 @@ impl StepFailure {
         clean(&mut self.step, NAME_BYTES_MAX);
         clean(&mut self.reason, DETAIL_BYTES_MAX);
         bound_output(&mut self.output);
+    }
+}
+
+impl RemovedHook {
+    pub(super) fn bound(&mut self) {
+        clean(&mut self.name, NAME_BYTES_MAX);
+        self.failure.bound();
     }
 }
 

@@ -99,6 +99,7 @@ impl Items {
         }
         for hook in &mut hooks {
             shrink(hook, |hook| hook.notices.warnings.truncate(1));
+            shrink(hook, |hook| hook.removed_hooks.truncate(1));
         }
         for hook in &mut hooks {
             shrink(hook, |hook| {
@@ -107,6 +108,7 @@ impl Items {
         }
         for hook in &mut hooks {
             shrink(hook, |hook| hook.notices = Notices::default());
+            shrink(hook, |hook| hook.removed_hooks.clear());
             shrink(hook, |hook| hook.failure = None);
         }
     }

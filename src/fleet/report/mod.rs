@@ -28,7 +28,9 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::facts::{
     AnnouncerFacts, FollowerFacts, FollowerProgress, FollowerQuery, PendingFollower, StopCause,
 };
-pub(crate) use self::failure::{JOURNAL_BYTES_MAX, ListedFailure, StepFailure, bound_output};
+pub(crate) use self::failure::{
+    JOURNAL_BYTES_MAX, ListedFailure, REMOVED_HOOKS_MAX, RemovedHook, StepFailure, bound_output,
+};
 pub(crate) use self::notices::{Drift, Notices};
 use crate::api::Api;
 pub(crate) use crate::fleet::hook_keys::HookSource;
@@ -187,6 +189,13 @@ pub(crate) struct Item {
     /// The last failure of a state hook.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) failure: Option<StepFailure>,
+    /// In the item of `hooks-from`, the hooks that were removed after a failure, latest first.
+    #[serde(
+        default,
+        rename = "removedHooks",
+        skip_serializing_if = "Vec::is_empty"
+    )]
+    pub(crate) removed_hooks: Vec<RemovedHook>,
     #[serde(flatten)]
     pub(crate) notices: Notices,
 }
@@ -311,6 +320,7 @@ impl Item {
             follower: None,
             progress: None,
             failure: None,
+            removed_hooks: Vec::new(),
             notices: Notices::default(),
         }
     }
@@ -381,6 +391,8 @@ impl Item {
         self.announcer.iter_mut().for_each(AnnouncerFacts::bound);
         self.progress.iter_mut().for_each(facts::bound_progress);
         self.failure.iter_mut().for_each(StepFailure::bound);
+        self.removed_hooks.truncate(REMOVED_HOOKS_MAX);
+        self.removed_hooks.iter_mut().for_each(RemovedHook::bound);
         self.notices.bound();
     }
 
@@ -444,6 +456,7 @@ impl Items {
     pub(crate) fn remove_failures(&mut self) {
         for item in self.lists_mut().into_iter().flatten() {
             item.failure = None;
+            item.removed_hooks.clear();
         }
     }
 }

@@ -15,7 +15,7 @@ pub(crate) use self::source::list_source_problems;
 use crate::fleet::hook_keys::HookSource;
 use crate::fleet::report::inputs::TemplateInputs;
 use crate::fleet::report::{
-    FollowerFacts, NOT_RUNNING, Notices, StepFailure, UP_TO_DATE, is_control,
+    FollowerFacts, NOT_RUNNING, Notices, RemovedHook, StepFailure, UP_TO_DATE, is_control,
 };
 use crate::fleet::rollout::progress::HookProgress;
 use crate::util::plural::counted;
@@ -139,6 +139,9 @@ pub(crate) struct HookStatus {
     /// The hook's last failure, including command output. Omitted from the status file, which is world-readable.
     #[serde(skip)]
     pub(crate) failure: Option<StepFailure>,
+    /// In the status of `hooks-from`, the hooks that were removed after a failure, latest first.
+    #[serde(skip)]
+    pub(crate) removed_hooks: Vec<RemovedHook>,
     #[serde(flatten)]
     pub(crate) notices: Notices,
 }

@@ -30,19 +30,27 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
         } else {
             hook.to_follower(now())
         };
+
+        // `etcdctl apply` prints these warnings for the hooks that a change affects.
+        let mut notices = hook.notices.clone();
+        notices.warnings.extend_from_slice(&hook.unknown_services);
+
         let item = Item {
             index: hook.index,
             source: hook.source.clone(),
             follower,
             progress: hook.to_progress(name, now()),
             failure: hook.failure.clone(),
-            notices: hook.notices.clone(),
+            notices,
             source_keys: hook.source_keys.clone(),
             inputs: hook.inputs.clone(),
             ..item.with_key(&hook.key).with_detail(hook.detail(now()))
         };
         match &hook.hooks_from {
-            Some(source) if !hook.is_removed(name) => hook.to_source_item(source.clone(), item),
+            Some(source) if !hook.is_removed(name) => Item {
+                removed_hooks: hook.removed_hooks.clone(),
+                ..hook.to_source_item(source.clone(), item)
+            },
             Some(_) | None => item,
         }
     };

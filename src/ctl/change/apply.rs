@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use super::file::{KeysFileFlags, LoadedKeys, list_new_values};
 use super::queue::QueueWait;
 use super::report::ChangeReport;
+use super::unused_hooks::UnusedHooks;
 use super::wait::{Awaited, ChangeWait, Verb};
 use super::whole_file::AppliedFile;
 use super::{ChangeFlags, legacy_wait};
@@ -63,6 +64,7 @@ struct WrittenChange {
     plan: PlannedChange,
     awaited: Option<Awaited>,
     warnings: ShownWarnings,
+    unused: UnusedHooks,
 }
 
 pub(crate) fn command() -> Command {
@@ -114,6 +116,7 @@ async fn apply(
         plan,
         awaited,
         warnings,
+        mut unused,
     } = written?;
     report.add_change("change", &change, None)?;
 
@@ -136,7 +139,10 @@ async fn apply(
         report,
     };
     let result = match awaited {
-        Some(Awaited::Hooks(hooks)) => Box::pin(wait.follow(&hooks, queue.deadline())).await,
+        Some(Awaited::Hooks(hooks)) => {
+            let following = Box::pin(wait.follow(&hooks, queue.deadline()));
+            unused.guard_wait(session, following).await
+        }
         Some(Awaited::Rollouts(rollouts)) => {
             Box::pin(legacy_wait::run(&mut wait, &rollouts, &plan)).await
         }
@@ -162,6 +168,7 @@ async fn try_write(
     let (plan, hooks) = keys.plan(session, report).await?;
     let wanted = &keys.wanted;
     let session = &session.with_secrecy(plan.is_secret);
+    let unused = UnusedHooks::find(session, wanted, &plan, report).await?;
     let warnings = check_template_keys(session, wanted, &list_new_values(&plan), &hooks).await?;
 
     let mut awaited = None;
@@ -200,6 +207,7 @@ async fn try_write(
                     plan,
                     awaited,
                     warnings,
+                    unused,
                 }));
             }
             Err(HistoryError::Refused(ChangeRefusal::Contended)) if may_retry => *conflicts += 1,

@@ -6,6 +6,7 @@ use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, ValueHin
 
 use super::file::{KeysFileFlags, list_new_values};
 use super::report::ChangeReport;
+use super::unused_hooks::UnusedHooks;
 use crate::ctl::hook::{DIRECTORY, check_template_keys, render_changes};
 use crate::ctl::{Exit, GlobalOptions, session};
 
@@ -54,6 +55,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     let outcome = session::run_v3(&global, async |session| {
         let (plan, hooks) = keys.plan(session, &mut report).await?;
         let session = &session.with_secrecy(plan.is_secret);
+        UnusedHooks::find(session, &keys.wanted, &plan, &mut report).await?;
         let changes = list_new_values(&plan);
         check_template_keys(session, &keys.wanted, &changes, &hooks).await?;
 

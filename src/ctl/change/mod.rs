@@ -9,6 +9,7 @@ mod legacy_wait;
 mod queue;
 mod report;
 pub(super) mod undo;
+mod unused_hooks;
 mod wait;
 mod whole_file;
 

@@ -170,7 +170,7 @@ pub(crate) async fn warn_of_unknown_names(names: &[String], announcers: &[Item])
             .any(|item| matches_service_name(name, item.key_or_name(), to_unit(item)));
         if !has_announcer && UnitState::query(name).await.is_none() {
             warnings.push(format!(
-                "`services` names {name}, which matches no unit or announcer of this host, so turns do not protect it; correct the \
+                "`services` names {name}, which matches no unit or announcer of this host, so a turn withdraws nothing for it, and counts as affecting all services; correct the \
                  name, or start its announcer (known announcers: {known})"
 ));
         }

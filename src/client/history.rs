@@ -7,9 +7,10 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{Answer, Client, Error, RecordError, Request, random_key, records};
+use crate::api::Api;
 use crate::fleet::history::{
     AppliedChange, ApplyRequest, ChangeRefusal, HISTORY_PATH, HistoryEntry, HistoryPage,
-    HistoryQuery, PlannedChange, RefusedChange, TrackedPrefix, UndoRequest, WantedKeys,
+    HistoryQuery, PlannedChange, RefusedChange, SecretKey, TrackedPrefix, UndoRequest, WantedKeys,
 };
 use crate::fleet::rollout::{ChangeQueue, ChangeQueueQuery};
 
@@ -80,6 +81,37 @@ impl Client {
     ) -> Result<(), HistoryError> {
         let verb = if is_tracked { "track" } else { "untrack" };
         self.send_change(post(verb, prefix)).await.map(drop)
+    }
+
+    /// Makes the history withhold the values of a key.
+    pub(crate) async fn mark_secret(&self, api: Api, key: &str) -> Result<(), HistoryError> {
+        let secret = SecretKey {
+            api,
+            key: key.to_owned(),
+        };
+        match self.send_change(post("secret", &secret)).await {
+            Err(HistoryError::Request(error)) if error.is_unsupported() => {
+                let reason = "that needs release 0.5.0 and cluster version 7";
+                Err(RecordError::Unsupported(reason.to_owned()).into())
+            }
+            result => result.map(drop),
+        }
+    }
+
+    /// Returns whether a key is marked as secret. A server without a history has no such keys.
+    pub(crate) async fn is_secret_key(&self, api: Api, key: &str) -> Result<bool, HistoryError> {
+        match self
+            .fetch_history(&HistoryQuery::last_change_of(api, key))
+            .await
+        {
+            // A member before 0.5.0 only says whether a change is secret.
+            Ok(page) => Ok(page
+                .is_secret
+                .unwrap_or_else(|| page.changes.iter().any(|change| change.is_secret))),
+            Err(HistoryError::Refused(ChangeRefusal::Unsupported)) => Ok(false),
+            Err(HistoryError::Request(error)) if error.is_unsupported() => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Fetches records of the history. Linearizable.

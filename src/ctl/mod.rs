@@ -33,6 +33,7 @@ mod number;
 mod policy;
 mod reboot;
 mod rollout;
+mod secret_write;
 mod security;
 mod session;
 mod terminal;

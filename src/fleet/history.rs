@@ -252,6 +252,18 @@ pub(crate) struct HistoryPage {
     pub(crate) tracked: Vec<TrackedPrefix>,
     /// The caller's identity, in the format of [`HistoryEntry::by`].
     pub(crate) caller: String,
+    /// Whether the queried key is secret. Absent unless the query names a keyspace and a key that
+    /// the caller may read, and at members before 0.5.0.
+    #[serde(default, rename = "isSecret", skip_serializing_if = "Option::is_none")]
+    pub(crate) is_secret: Option<bool>,
+}
+
+/// A key whose values the history is to withhold.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SecretKey {
+    #[serde(default)]
+    pub(crate) api: Api,
+    pub(crate) key: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -325,6 +337,15 @@ fn list_first(keys: &[String], count: &usize) -> String {
 }
 
 impl HistoryQuery {
+    pub(crate) fn last_change_of(api: Api, key: &str) -> Self {
+        Self {
+            key: Some(key.to_owned()),
+            api: Some(api),
+            limit: Some(1),
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn encode(&self) -> String {
         let number = |number: Option<u64>| number.map(|number| number.to_string());
         let pairs = [

@@ -39,6 +39,13 @@ pub(crate) struct HookKey {
     /// required, so that a missing field is not mistaken for `None`.
     #[serde(deserialize_with = "Option::deserialize")]
     pub(crate) distrust: Option<Distrust>,
+    /// Whether the key is marked as secret, so that no error may quote its value.
+    #[serde(
+        default,
+        rename = "isSecret",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub(crate) is_secret: bool,
 }
 
 /// The reason why hosts do not trust a hook definition that is stored in a key.
@@ -98,6 +105,10 @@ pub(crate) struct GroupHost {
     /// The keys that store the definitions of this host's hooks. Only keys below the prefix of the
     /// enclosing `HookGroup` are listed.
     pub(crate) hook_keys: Vec<String>,
+    /// The names by which a hook's `services` can refer to this host's announcers. Members before
+    /// 0.5.0 send none.
+    #[serde(default)]
+    pub(crate) service_names: Vec<String>,
 }
 
 impl HookPrefixes {
@@ -145,4 +156,13 @@ pub(crate) fn to_hook_name(key: &str) -> &str {
     file.strip_suffix(".yaml")
         .or_else(|| file.strip_suffix(".yml"))
         .unwrap_or(file)
+}
+
+/// Keeps only the line number of a parse error, because the rest of the message may quote secret parts of the hook.
+pub(crate) fn hide_details(error: &str) -> String {
+    let hidden = "the reason is hidden, since it may quote a value";
+    match error.split_once(':') {
+        Some((line, _)) if line.starts_with("line ") => format!("{line}: {hidden}"),
+        Some(_) | None => hidden.to_owned(),
+    }
 }

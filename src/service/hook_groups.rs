@@ -9,6 +9,7 @@ use super::rollout_rights::{identify_sender, may_follow};
 use crate::access::{GUEST, Need, Principal};
 use crate::api::Api;
 use crate::fleet::hook_keys::{GroupHost, HookGroup};
+use crate::fleet::report::Item;
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
@@ -88,11 +89,34 @@ fn group_hosts(store: &Store, reports: &Reports) -> BTreeMap<(Api, String), Vec<
                 fault: fault.clone(),
                 local_hooks: local_hooks.clone(),
                 hook_keys: hook_keys.cloned().collect(),
+                service_names: list_service_names(&report.items.services),
             };
             groups.entry((source.api, prefix)).or_default().push(host);
         }
     }
     groups
+}
+
+/// Lists the unit of each announcer, and the NAME of each key below `/services/NAME`. The rest of
+/// a key is left out, because it can reveal an address.
+fn list_service_names(announcers: &[Item]) -> Vec<String> {
+    let mut names = BTreeSet::new();
+    for item in announcers {
+        let mut segments = item
+            .key_or_name()
+            .split('/')
+            .filter(|segment| !segment.is_empty());
+        if segments.next() == Some("services") {
+            names.extend(segments.next());
+        }
+
+        let unit = item
+            .announcer
+            .as_ref()
+            .and_then(|facts| facts.unit.as_deref());
+        names.extend(unit.map(|unit| unit.strip_suffix(".service").unwrap_or(unit)));
+    }
+    names.into_iter().map(String::from).collect()
 }
 
 fn list_worker_roles(store: &Store) -> BTreeSet<String> {

@@ -14,8 +14,8 @@ SECRET = "Zq7xK2vW9pLm4TbY"
 # It prints the secret, and fails if the file has the name of the step as its value.
 SCRIPT = 'echo "{step} uses $PASSWORD"; ! grep -qx {step} {file}'
 
-# With the value `template`, it fails in an expression that has the secret.
-TEMPLATE = "{% set value = get('KEY/value') %}{{ get('KEY/' ~ env('PASSWORD')) if value == 'template' else value }}"
+# With the value `template`, it fails in an expression that has the secret, and the error quotes that expression.
+TEMPLATE = "{% set value = get('KEY/value') %}{% if value == 'template' %}{{ SECRET }}{% endif %}{{ value }}".replace("SECRET", SECRET)
 
 
 @pytest.fixture(scope="module")
@@ -124,7 +124,7 @@ def test_outcomes_and_history_have_no_output_and_root_reads_it_after_the_undo(fl
         host.wait_for("up to date", "good")
 
         _, shown = site.ctl("host", "show", host.name).split("Last failure of the hook app")
-        assert ("there is no value" if step == "template" else f"| {step} uses {SECRET}") in shown
+        assert (f"no default, for `{SECRET}`" if step == "template" else f"| {step} uses {SECRET}") in shown
         assert (f"| the service uses {SECRET}" in shown) == (step in ("command", "verify"))
         [failure] = json.loads(read_failures(connect(member.port, reader), host))
         assert failure["isOutputWithheld"] and SECRET not in json.dumps(failure)

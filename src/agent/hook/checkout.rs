@@ -11,7 +11,7 @@ use std::{fs, io};
 use super::command::{self, CommandSpec, Input};
 use super::plan::TIMEOUT;
 use super::schema::file::{Hook, Problem, parse};
-use super::schema::key_hook::{KeyHookError, parse_key_hook};
+use super::schema::key_hook::parse_key_hook;
 use super::schema::template::Template;
 use super::shutdown::Shutdown;
 use crate::api::Api;
@@ -39,7 +39,7 @@ pub(crate) enum CheckoutError {
     Invalid(String, Vec<Problem>),
     /// A hook that is stored in a key is invalid. Holds the key's name and the error.
     #[error("{0}: {1}")]
-    InvalidKey(String, KeyHookError),
+    InvalidKey(String, String),
     #[error("cannot write {0}: {1}")]
     Write(PathBuf, io::Error),
     /// A template's check command failed. Holds the rendered file's path, and how the command
@@ -69,7 +69,7 @@ impl CheckoutHook {
     /// Parses a hook definition stored in a key. Its `strict` setting defaults to true.
     pub(crate) fn from_key(api: Api, key: &str, value: &[u8]) -> Result<Self, CheckoutError> {
         let hook = parse_key_hook(api, key, value)
-            .map_err(|problems| CheckoutError::InvalidKey(key.to_owned(), problems))?;
+            .map_err(|problems| CheckoutError::InvalidKey(key.to_owned(), problems.to_string()))?;
         Ok(Self {
             hook,
             directory: PathBuf::new(),

@@ -84,8 +84,8 @@ pub(crate) use read_error::ReadError;
 pub(crate) use reconcile::keys::tree::is_within;
 pub(crate) use reconcile::template::quote::is_name;
 pub(crate) use reconcile::{
-    ClaimError, KeyChange, OfflineHost, OnceError, Previewer, Review, Severity, StatePlan,
-    check_templates, describe_error, guess_type_mistakes, read_state, render_offline,
+    ClaimError, KeyChange, OfflineHost, OnceError, Previewer, Review, SecretTemplates, Severity,
+    StatePlan, check_templates, describe_error, guess_type_mistakes, read_state, render_offline,
     request_retry, write_once,
 };
 pub(crate) use schema::directory::HookDirectory;

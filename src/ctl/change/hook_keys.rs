@@ -14,7 +14,7 @@ use crate::ctl::hook::ChangedHooks;
 use crate::ctl::rollout::explain::to_line;
 use crate::ctl::session::Session;
 use crate::fleet::history::{KeyDiff, PlannedChange, WantedKeys};
-use crate::fleet::hook_keys::{GroupHost, HookGroup, is_hook_key, to_hook_name};
+use crate::fleet::hook_keys::{GroupHost, HookGroup, hide_details, is_hook_key, to_hook_name};
 use crate::fleet::report::inputs::{RenderingHook, RenderingHost};
 use crate::host::stderr;
 
@@ -220,6 +220,15 @@ impl HookChange<'_> {
             format!("invalid hook: {reason}")
         })?;
 
+        if !hides_values {
+            for warning in hook.list_warnings() {
+                warn(&format!("{}: {warning}", self.key));
+            }
+        }
+        for name in hook.list_expected_services() {
+            self.warn_of_unknown_service(&name);
+        }
+
         let trusted = self.hosts.iter().filter(|host| host.is_trusted);
         let hosts = trusted.map(|host| RenderingHost {
             name: host.name.clone(),
@@ -234,6 +243,29 @@ impl HookChange<'_> {
             });
         }
         Ok(())
+    }
+
+    /// Warns if a name in the hook's `services` matches no announcer on hosts that have announcers.
+    fn warn_of_unknown_service(&self, name: &str) {
+        let wanted = name.strip_suffix(".service").unwrap_or(name);
+        let mut hosts = self.hosts.clone();
+        hosts.retain(|host| {
+            !host.service_names.is_empty()
+                && !host.service_names.iter().any(|known| known == wanted)
+        });
+        if hosts.is_empty() {
+            return;
+        }
+
+        let known = hosts.iter().flat_map(|host| &host.service_names);
+        let known = Vec::from_iter(BTreeSet::from_iter(known.map(String::as_str)));
+        warn(&format!(
+            "{}: `services` names {name}, which matches no announcer on {}, so a turn withdraws nothing for it; \
+             correct the name, or announce the service (announced there: {})",
+            self.key,
+            join_names(&hosts),
+            known.join(", ")
+        ));
     }
 
     fn format(&self) -> String {
@@ -280,15 +312,6 @@ impl HookChange<'_> {
 /// Returns whether the hosts of `group` load `key` as a hook definition.
 fn has_key(group: &HookGroup, key: &str) -> bool {
     is_hook_key(group.api, &group.prefix, key)
-}
-
-/// Keeps only the line number of a parse error, because the rest of the message may quote secret parts of the hook.
-fn hide_details(error: &str) -> String {
-    let hidden = "the reason is hidden, since it may quote a value";
-    match error.split_once(':') {
-        Some((line, _)) if line.starts_with("line ") => format!("{line}: {hidden}"),
-        Some(_) | None => hidden.to_owned(),
-    }
 }
 
 fn list_names<'a>(hosts: &[&'a GroupHost]) -> Vec<&'a str> {

@@ -26,7 +26,7 @@ pub(crate) async fn render_changes(
 
     add_changed_key_hooks(&mut hooks, Path::new(STATE_DIRECTORY), api, changes)?;
 
-    let mut previewer = Previewer::after(changes);
+    let mut previewer = Previewer::after(changes, !shows_values);
     let mut text = String::new();
     for name in hooks.names() {
         let plan = match HookPlan::read(&hooks, name, Path::new("")) {

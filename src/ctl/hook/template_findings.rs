@@ -82,8 +82,13 @@ pub(crate) async fn check_template_keys(
                 && review.is_affected(&hook.inputs)
             {
                 review.check(&hook, true).await;
+                review.hide_secrets(&hook.inputs).await;
             }
         }
+    }
+
+    for hook in changed.new.iter().chain(&hooks) {
+        review.hide_secrets(&hook.inputs).await;
     }
 
     let mut shown = ShownWarnings::default();
@@ -99,6 +104,7 @@ impl ShownWarnings {
         let mut review = Review::new(&session.client, &[], session.hides_values());
         for hook in fetch_hooks(session, wanted).await.unwrap_or_default() {
             add_reported(&mut review, &hook, false);
+            review.hide_secrets(&hook.inputs).await;
         }
         let _ = self.print(review);
     }

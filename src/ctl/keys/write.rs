@@ -2,7 +2,9 @@
 
 use clap::ArgMatches;
 
+use crate::api::Api;
 use crate::client::Put;
+use crate::ctl::secret_write::write_secret;
 use crate::ctl::terminal::password::read_secret;
 use crate::ctl::{Exit, GlobalOptions, args, session};
 
@@ -24,7 +26,7 @@ pub(super) fn run(
         }
         .request(key);
         if is_secret {
-            session.send(&request).await?;
+            write_secret(session, Api::V2, key, session.send(&request)).await?;
             return Ok(());
         }
         session.print_file(&request).await

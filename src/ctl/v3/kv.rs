@@ -9,7 +9,9 @@ use super::{
     Context, Outcome, bytes_arg, hints, number_arg, parse_lease, range_args, read_bytes,
     read_number, read_range,
 };
+use crate::api::Api;
 use crate::ctl::args;
+use crate::ctl::secret_write::write_secret;
 use crate::ctl::terminal::password::read_secret;
 use crate::proto::{
     CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest, SortOrder, SortTarget,
@@ -80,7 +82,17 @@ pub(super) fn put(context: &Context, matches: &ArgMatches) -> Outcome {
             ..read_put(matches)
         },
     };
-    context.run(async |session| context.printer.print(&session.client.call(&request).await?))
+
+    context.run(async |session| {
+        let writing = session.client.call(&request);
+        let response = if matches.get_flag("secret") {
+            let key = String::from_utf8_lossy(&request.key);
+            write_secret(session, Api::V3, &key, writing).await?
+        } else {
+            writing.await?
+        };
+        context.printer.print(&response)
+    })
 }
 
 pub(super) fn get_command() -> Command {

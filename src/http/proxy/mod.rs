@@ -107,7 +107,12 @@ impl ProxyApi {
         let is_own = matches!(route, Some(route::Route::Records(route)) if route.is_own());
         let is_own_renewal = route == Some(route::Route::OwnRenewal)
             && own_host::is_local(source, request.headers());
-        let is_diff = route == Some(route::Route::History(HistoryRoute::Diff));
+        let is_diff = matches!(
+            route,
+            Some(route::Route::History(
+                HistoryRoute::Diff | HistoryRoute::Queue
+            ))
+        );
 
         if forwards
             && path == HOOK_KEYS_PATH

@@ -11,7 +11,7 @@ use super::{idempotency, json};
 use crate::access::{Need, Principal};
 use crate::api::Api;
 use crate::fleet::history::{
-    ApplyRequest, ChangeRefusal, HISTORY_PATH, HistoryQuery, TrackedPrefix, WantedKeys,
+    ApplyRequest, ChangeRefusal, HISTORY_PATH, HistoryQuery, SecretKey, TrackedPrefix, WantedKeys,
 };
 use crate::fleet::hook_keys::HookPrefixes;
 use crate::fleet::rollout::ChangeQueueQuery;
@@ -21,7 +21,7 @@ use crate::http::reply::{self, Reply};
 use crate::service::Refused;
 use crate::service::authorship::find_author_or_member;
 use crate::service::history::HistoryFailure;
-use crate::store::HistoryOperation;
+use crate::store::{HistoryOperation, Path};
 
 /// The extension of a request at an address where the v2 API is off.
 #[derive(Clone)]
@@ -38,6 +38,7 @@ pub(crate) enum HistoryRoute {
     Undo,
     Track,
     Untrack,
+    MarkSecret,
 }
 
 impl HistoryRoute {
@@ -52,6 +53,7 @@ impl HistoryRoute {
             "/undo" => Self::Undo,
             "/track" => Self::Track,
             "/untrack" => Self::Untrack,
+            "/secret" => Self::MarkSecret,
             _ => return None,
         })
     }
@@ -138,6 +140,7 @@ async fn respond(
         HistoryRoute::Undo => HistoryOperation::Undo(parse(body).await?),
         HistoryRoute::Track => HistoryOperation::Track(trim(parse(body).await?)),
         HistoryRoute::Untrack => HistoryOperation::Untrack(trim(parse(body).await?)),
+        HistoryRoute::MarkSecret => HistoryOperation::MarkSecret(clean(parse(body).await?)),
     };
     if hides_v2 {
         check_keyspace(service.find_changed_keyspace(&order))?;
@@ -179,6 +182,14 @@ fn check_values(api: &ApiState, wanted: &WantedKeys) -> Result<(), ChangeRefusal
         }),
         None => Ok(()),
     }
+}
+
+/// Spells a v2 key as a write to it does.
+fn clean(mut secret: SecretKey) -> SecretKey {
+    if secret.api == Api::V2 {
+        secret.key = Path::clean(&secret.key);
+    }
+    secret
 }
 
 fn trim(mut tracked: TrackedPrefix) -> TrackedPrefix {

@@ -9,7 +9,7 @@ use super::{HistoryCommand, HistoryOperation};
 use crate::access::Author;
 use crate::api::Api;
 use crate::fleet::history::{
-    ApplyRequest, ByteString, KeyDiff, TrackedPrefix, UndoRequest, WantedKeys,
+    ApplyRequest, ByteString, KeyDiff, SecretKey, TrackedPrefix, UndoRequest, WantedKeys,
 };
 use crate::store::codec::field_codec::{option, put_option};
 use crate::store::encoding::binary::{Malformed, Reader, put_bytes, put_length, put_number};
@@ -28,6 +28,9 @@ const APPLY: u8 = 1;
 const APPLY_WITH_OPTIONS: u8 = 5;
 const APPLY_WITH_HOOKS: u8 = 6;
 const APPLY_AFTER: u8 = 7;
+
+/// The type tag of the command that marks a key as secret. It needs cluster version 7.
+const MARK_SECRET: u8 = 20;
 
 /// Prepends an author to the body of a command, unless the body already has one.
 pub(crate) fn encode_authored(author: &Author, body: &[u8]) -> Bytes {
@@ -97,6 +100,10 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
         }
         HistoryOperation::Track(tracked) => put_tracked(out, 3, tracked),
         HistoryOperation::Untrack(tracked) => put_tracked(out, 4, tracked),
+        HistoryOperation::MarkSecret(secret) => {
+            out.extend([MARK_SECRET, secret.api as u8]);
+            put_bytes(out, secret.key.as_bytes());
+        }
     }
     body.into()
 }
@@ -142,6 +149,10 @@ pub(in crate::store) fn decode_history_command(
         }),
         3 => HistoryOperation::Track(read_tracked(reader)?),
         4 => HistoryOperation::Untrack(read_tracked(reader)?),
+        MARK_SECRET => HistoryOperation::MarkSecret(SecretKey {
+            api: read_api(reader)?,
+            key: read_text(reader)?,
+        }),
         _ => return Err(Malformed("an unknown order of the history")),
     };
 

@@ -1,7 +1,7 @@
 //! The Raft log commands that apply, undo and track configuration changes.
 
 use crate::access::Principal;
-use crate::fleet::history::{ApplyRequest, TrackedPrefix, UndoRequest};
+use crate::fleet::history::{ApplyRequest, SecretKey, TrackedPrefix, UndoRequest};
 
 /// A Raft log command for `etcdctl apply`, for undoing a change, or for choosing which prefixes the
 /// history tracks.
@@ -24,4 +24,6 @@ pub(crate) enum HistoryOperation {
     /// Starts recording the changes below a prefix, given without a trailing slash.
     Track(TrackedPrefix),
     Untrack(TrackedPrefix),
+    /// Marks one key as secret. Needs cluster version 7.
+    MarkSecret(SecretKey),
 }

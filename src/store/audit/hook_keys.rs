@@ -57,6 +57,7 @@ impl Store {
 
         let keys = found.into_iter().map(|(key, stored)| HookKey {
             distrust: self.find_distrust(api, &key, &stored),
+            is_secret: self.audit.is_secret(api, &key),
             key: key.to_text().into_owned(),
             modified: stored.modified,
             value: stored.value,

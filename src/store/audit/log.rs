@@ -52,7 +52,8 @@ pub(super) struct PrefixOwner {
 pub(super) struct KnownPrefixes {
     pub(super) tracked: PrefixSet,
     pub(super) owners: BTreeMap<String, PrefixOwner>,
-    /// The prefixes to which a keys file with `secret: true` has been applied.
+    /// The prefixes to which a keys file with `secret: true` has been applied, and the keys that
+    /// were written with `--secret`.
     pub(super) secret: PrefixSet,
 }
 
@@ -86,11 +87,14 @@ impl AuditLog {
         &self.head.prefixes[api as usize].tracked
     }
 
-    /// Returns whether any of `keys` is below a secret prefix. A prefix becomes secret when
-    /// `etcdctl apply` applies a file with `secret: true` to it.
-    pub(super) fn has_secret(&self, api: Api, keys: &[KeyDiff]) -> bool {
+    /// Returns whether `key`, or a prefix of it, is marked as secret.
+    pub(super) fn is_secret(&self, api: Api, key: &[u8]) -> bool {
         let secret = &self.head.prefixes[api as usize].secret;
-        keys.iter().any(|diff| secret.find(&diff.key).is_some())
+        secret.find(&[key, b"/"].concat()).is_some()
+    }
+
+    pub(super) fn has_secret(&self, api: Api, keys: &[KeyDiff]) -> bool {
+        keys.iter().any(|diff| self.is_secret(api, &diff.key))
     }
 
     pub(super) fn prefixes_mut(&mut self, api: Api) -> &mut KnownPrefixes {

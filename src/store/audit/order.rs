@@ -16,7 +16,7 @@ use crate::api::Api;
 use crate::cluster::ClusterVersion;
 use crate::fleet::history::{
     AppliedChange, ApplyRequest, ByteString, ChangeRefusal, FILE_BYTES_MAX, KeyDiff,
-    MESSAGE_BYTES_MAX, TrackedPrefix,
+    MESSAGE_BYTES_MAX, SecretKey, TrackedPrefix,
 };
 use crate::store::mvcc::{self, Op, Operation};
 use crate::store::{Alarm, Command, CommandId, Content, Event, Path, Store};
@@ -58,6 +58,7 @@ impl Store {
             HistoryOperation::Track(tracked) | HistoryOperation::Untrack(tracked) => {
                 Some(tracked.api)
             }
+            HistoryOperation::MarkSecret(secret) => Some(secret.api),
         }
     }
 
@@ -104,6 +105,14 @@ impl Store {
                 }
             }
             HistoryOperation::Undo(_) => {}
+            HistoryOperation::MarkSecret(SecretKey { key, .. }) => {
+                self.audit.prefixes_mut(api).secret.insert(key);
+
+                // An audit log without any record is left out of snapshots.
+                if !self.audit.is_used() {
+                    self.record_action(describe("mark secret", key).into_routine(), author, id);
+                }
+            }
             HistoryOperation::Track(TrackedPrefix { prefix, .. }) => {
                 if self.audit.prefixes_mut(api).tracked.insert(prefix) {
                     result.id = self.record_action(describe("track", prefix), author, id);
@@ -153,6 +162,7 @@ impl Store {
         let record = match &command.order {
             HistoryOperation::Apply(request) => self.plan_apply(caller, request)?,
             HistoryOperation::Undo(request) => self.plan_undo(caller, request)?,
+            HistoryOperation::MarkSecret(secret) => self.plan_secret(caller, secret)?,
             HistoryOperation::Track(TrackedPrefix { api, prefix })
             | HistoryOperation::Untrack(TrackedPrefix { api, prefix }) => {
                 if !self.is_administrator(caller) {
@@ -220,6 +230,44 @@ impl Store {
             prefixes: wanted.prefixes.clone(),
             keys: planned.keys,
             undo_as: request.undo_on_failure.then(|| caller.clone()),
+            ..AuditRecord::default()
+        })
+    }
+
+    fn plan_secret(
+        &self,
+        caller: &Principal,
+        secret: &SecretKey,
+    ) -> Result<AuditRecord, ChangeRefusal> {
+        let &SecretKey { api, ref key } = secret;
+        if self.version < ClusterVersion::V7 {
+            return Err(ChangeRefusal::Invalid(String::from(
+                "marking a key as secret needs cluster version 7: upgrade all members, then run etcdctl cluster-version raise",
+            )));
+        }
+
+        check_prefix(api, key)?;
+        if !self
+            .rights_in(api, caller)
+            .permits_key(Permission::Write, key.as_bytes())
+        {
+            return Err(ChangeRefusal::Denied(key.clone()));
+        }
+
+        // A mark also covers the keys below, whose diffs the writer of one key must not hide.
+        if key.is_empty() || self.list_owned(api, key, &mut 0).is_none() {
+            return Err(refuse(key, "it has keys below it"));
+        }
+
+        let is_full = self.audit.head.prefixes[api as usize].secret.iter().len() >= PREFIXES_MAX;
+        if is_full && !self.audit.is_secret(api, key.as_bytes()) {
+            return Err(refuse(
+                key,
+                &format!("at most {PREFIXES_MAX} keys and prefixes can be secret"),
+            ));
+        }
+        Ok(AuditRecord {
+            api,
             ..AuditRecord::default()
         })
     }

@@ -25,11 +25,10 @@ impl Store {
 
         // Mark the change as secret if the request contains any secret key, even one whose value
         // stays the same. Otherwise the client's debug output would show that value.
-        let secret = &self.audit.head.prefixes[wanted.api as usize].secret;
         let sends_secret = wanted
             .keys
             .iter()
-            .any(|(key, _)| secret.find(key.as_bytes()).is_some());
+            .any(|(key, _)| self.audit.is_secret(wanted.api, key.as_bytes()));
         planned.is_secret = sends_secret || self.audit.has_secret(wanted.api, &planned.keys);
         planned.dropped_prefixes = self.list_dropped_prefixes(caller, wanted);
 

@@ -105,7 +105,16 @@ impl Store {
             }));
         }
 
+        let mut is_secret = None;
+        if let Some(api) = query.api
+            && let Some(key) = keys[api as usize].map(str::as_bytes)
+            && rights[api as usize].permits_key(Permission::Read, key)
+        {
+            is_secret = Some(self.audit.is_secret(api, key));
+        }
+
         HistoryPage {
+            is_secret,
             changes,
             more: visible.next().is_some(),
             may_omit_newer,

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::output::{self, Signature, WriteError};
+use super::rendering::secrecy::SecrecyCache;
 use super::schedule::Wait;
 use super::template::engine::{OrderVerdicts, Variables};
 use super::template::host::HostVariable;
@@ -78,6 +79,7 @@ pub(crate) struct StatePlan {
     /// A cache of whether sorting mappings by key changes each template's output, in which case the
     /// hook warns. The result is cached because finding it requires rendering the template twice.
     pub(super) order_verdicts: Arc<Mutex<OrderVerdicts>>,
+    pub(super) secrecy: Arc<SecrecyCache>,
 }
 
 /// The resolved settings of one output file.
@@ -123,6 +125,7 @@ impl StatePlan {
             more_keys: hook.more_keys.clone(),
             host: HostVariable::default(),
             order_verdicts: Arc::default(),
+            secrecy: Arc::default(),
             wait: hook.wait,
             files: files.collect::<Result<_, _>>()?,
             verify: hook.verify.as_ref().map(|words| CommandSpec {
@@ -176,18 +179,8 @@ impl StatePlan {
     }
 
     /// Returns the names in the hook's `services` setting that should already exist on this host.
-    /// Omits a service whose unit file this hook writes, because it may not exist yet.
     pub(crate) fn list_expected_services(&self) -> Vec<String> {
-        let writes_unit = |name: &str| {
-            let unit = format!("{}.service", name.trim_end_matches(".service"));
-            self.files.iter().any(|file| file.dest.ends_with(&unit))
-        };
-
-        self.named_services()
-            .iter()
-            .filter(|name| !writes_unit(name))
-            .cloned()
-            .collect()
+        self.hook.list_expected_services()
     }
 
     /// Returns whether the hook keeps its services unannounced during a change, until `verify` has passed.

@@ -33,4 +33,21 @@ impl Hook {
         }
         warnings
     }
+
+    /// Returns the names in `services` that should already exist on a host; none without `rollout`.
+    /// Omits a service whose unit file this hook writes, because it may not exist yet.
+    pub(crate) fn list_expected_services(&self) -> Vec<String> {
+        if self.at_once.is_none() {
+            return Vec::new();
+        }
+
+        let writes_unit = |name: &str| {
+            let unit = format!("{}.service", name.trim_end_matches(".service"));
+            self.templates
+                .iter()
+                .any(|template| template.dest.ends_with(&unit))
+        };
+        let names = self.turn.services.iter().flatten();
+        names.filter(|name| !writes_unit(name)).cloned().collect()
+    }
 }

@@ -8,7 +8,9 @@ use crate::agent::hook::schema::file::Hook;
 use crate::agent::hook::schema::key_hook::parse_key_hook;
 use crate::agent::hook::schema::opt_in::is_below;
 use crate::agent::hook::schema::stored::{StoredHook, StoredHooks};
-use crate::fleet::hook_keys::{HookKey, HookPrefixes, RejectedHook, Rejection, to_hook_name};
+use crate::fleet::hook_keys::{
+    HookKey, HookPrefixes, RejectedHook, Rejection, hide_details, to_hook_name,
+};
 
 #[derive(Default)]
 pub(super) struct Selection {
@@ -97,8 +99,15 @@ fn read(prefixes: &HookPrefixes, key: &HookKey, namesakes: &[&HookKey]) -> Resul
         return Err((Rejection::Duplicate, reason));
     }
 
-    parse_key_hook(prefixes.api, &key.key, &key.value)
-        .map_err(|error| (Rejection::Invalid, error.to_string()))
+    parse_key_hook(prefixes.api, &key.key, &key.value).map_err(|error| {
+        let error = error.to_string();
+        let reason = if key.is_secret {
+            hide_details(&error)
+        } else {
+            error
+        };
+        (Rejection::Invalid, reason)
+    })
 }
 
 /// Returns whether the key that defined `hook` seems to be missing only because this host now talks

@@ -15,7 +15,7 @@ use serde_json::json;
 use self::site::{Hooks, SiteKeys};
 use super::DIRECTORY;
 use super::hook_service::print_line;
-use crate::agent::hook::{CheckoutHook, OfflineHost, Shutdown, describe_error, render_offline};
+use crate::agent::hook::{CheckoutHook, OfflineHost, SecretTemplates, Shutdown, render_offline};
 use crate::ctl::terminal::diff::to_safe_line;
 use crate::ctl::{Exit, GlobalOptions, session};
 use crate::fleet::report::is_valid_name;
@@ -226,10 +226,17 @@ impl HostRenderer<'_> {
 
         let keys = self.keys.list(hook.api);
         let rendering = render_offline(&result.name, hook, directory, &keys, &self.host);
-        result.warnings.extend(rendering.warnings);
+        let secret =
+            SecretTemplates::select(&result.name, hook, |key| self.keys.is_secret(hook.api, key));
+        result.warnings.extend(
+            rendering
+                .warnings
+                .iter()
+                .map(|warning| secret.hide(warning)),
+        );
         let texts = rendering
             .texts
-            .map_err(|error| describe_error(&error, self.keys.has_secret_template(hook)))?;
+            .map_err(|error| secret.hide(&error.to_string()))?;
 
         result.files = found
             .write(&self.root, &texts)

@@ -7,7 +7,7 @@ use crate::agent::hook::{Api, CheckoutError, CheckoutHook, Hook, HookDirectory};
 use crate::ctl::Exit;
 use crate::ctl::hook::hook_service::print_line;
 use crate::ctl::terminal::diff::to_safe_line;
-use crate::fleet::hook_keys::{is_hook_key, to_hook_name};
+use crate::fleet::hook_keys::{hide_details, is_hook_key, to_hook_name};
 use crate::keys_file::{KeysFile, list_parents};
 
 /// The result of loading each hook, by hook name.
@@ -105,12 +105,9 @@ impl SiteKeys {
             .any(|key| subjects.iter().any(|subject| subject.has_key(key)))
     }
 
-    /// Returns whether any template of `hook` is stored in a secret key. A key is secret if its
-    /// keys file has `secret: true`.
-    pub(super) fn has_secret_template(&self, hook: &Hook) -> bool {
-        let labels = hook.list_source_keys();
-        self.list_secrets(hook.api)
-            .any(|key| labels.contains(&hook.api.label(key)))
+    /// Returns whether `key` comes from a keys file with `secret: true`.
+    pub(super) fn is_secret(&self, api: Api, key: &str) -> bool {
+        self.list_secrets(api).any(|secret| secret == key)
     }
 
     fn list_secrets(&self, wanted: Api) -> impl Iterator<Item = &str> {
@@ -138,10 +135,14 @@ impl SiteKeys {
                         "{key} is a second hook with the name {name}; rename one of them"
                     )));
                 }
-                hooks.insert(
-                    name.to_owned(),
-                    CheckoutHook::from_key(*api, key, &value.bytes),
-                );
+
+                let mut hook = CheckoutHook::from_key(*api, key, &value.bytes);
+                if value.is_secret
+                    && let Err(CheckoutError::InvalidKey(_, reason)) = &mut hook
+                {
+                    *reason = hide_details(reason);
+                }
+                hooks.insert(name.to_owned(), hook);
             }
 
             if hooks.len() == count_before {

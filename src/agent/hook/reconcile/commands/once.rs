@@ -24,6 +24,7 @@ use crate::agent::hook::reconcile::output::{NEW, to_temporary};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::rendering::empty_source::wait_for_sources;
 use crate::agent::hook::reconcile::rendering::prepare::{Prepared, look_up_host, prepare};
+use crate::agent::hook::reconcile::rendering::secrecy::hide_secrets;
 use crate::agent::hook::reconcile::storage::backup;
 use crate::agent::hook::reconcile::storage::claim::{claim, inherit_pending_command};
 use crate::agent::hook::reconcile::storage::good::FileSet;
@@ -266,6 +267,7 @@ async fn render(attempt: &Attempt) -> Result<Prepared, OnceError> {
     while wait_for_sources(plan, &prepared, attempt.print).await {
         prepared = prepare(Arc::clone(plan), Arc::clone(&tree), Ok(())).await;
     }
+    hide_secrets(plan, &tree, client, &mut prepared).await;
     if let Some(hold) = &prepared.hold {
         return Err(OnceError::Blocked(hold.describe()));
     }

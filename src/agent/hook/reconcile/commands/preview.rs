@@ -13,6 +13,7 @@ use crate::agent::hook::reconcile::keys::tree::Tree;
 use crate::agent::hook::reconcile::output::Rendered;
 use crate::agent::hook::reconcile::plan::{BALANCER_WARNING, StatePlan};
 use crate::agent::hook::reconcile::rendering::prepare::{PrepareError, look_up_host, prepare};
+use crate::agent::hook::reconcile::rendering::secrecy::{SecretTemplates, hide_secrets};
 use crate::agent::hook::subject::Subject;
 use crate::agent::hook::v3::Warnings;
 use crate::client::Client;
@@ -45,19 +46,22 @@ pub(crate) type KeyChange<'a> = (&'a [u8], Option<&'a [u8]>);
 pub(crate) struct Previewer<'a> {
     trees: BTreeMap<Vec<Subject>, Arc<Tree>>,
     changes: Vec<(&'a str, Option<&'a [u8]>)>,
+    /// Whether the new values in `changes` may be secret.
+    hides_changes: bool,
     /// The total time spent computing diffs so far, which counts against `DIFF_TIME_MAX`.
     diff_time: Duration,
 }
 
 impl<'a> Previewer<'a> {
     /// Creates a previewer that renders as if these changes were applied.
-    pub(crate) fn after(changes: &[KeyChange<'a>]) -> Self {
+    pub(crate) fn after(changes: &[KeyChange<'a>], hides_changes: bool) -> Self {
         let changes = changes
             .iter()
             .filter_map(|&(key, value)| Some((str::from_utf8(key).ok()?, value)));
         Self {
             trees: BTreeMap::new(),
             changes: changes.collect(),
+            hides_changes,
             diff_time: Duration::ZERO,
         }
     }
@@ -101,7 +105,13 @@ impl<'a> Previewer<'a> {
 
         // Ignore a failed lookup here, because `prepare` reports it below.
         let _ = look_up_host(plan, tree, client).await;
-        let prepared = prepare(Arc::new(plan.clone()), Arc::clone(tree), Ok(())).await;
+        let mut prepared = prepare(Arc::new(plan.clone()), Arc::clone(tree), Ok(())).await;
+        hide_secrets(plan, tree, client, &mut prepared).await;
+        if self.hides_changes {
+            let is_changed = |key: &str| self.changes.iter().any(|(changed, _)| *changed == key);
+            SecretTemplates::select(&plan.name, &plan.hook, is_changed).hide_in(&mut prepared);
+        }
+
         prepared.warnings.iter().for_each(warn);
         if let Some(hold) = &prepared.hold {
             warn(&format!("held: {}", hold.describe()));

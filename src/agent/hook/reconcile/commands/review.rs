@@ -15,6 +15,7 @@ use super::preview::KeyChange;
 use crate::agent::hook::reconcile::keys::state::read_part;
 use crate::agent::hook::reconcile::keys::tree::{Tree, clean};
 use crate::agent::hook::reconcile::rendering::render::{PrepareError, check_stored_template};
+use crate::agent::hook::reconcile::rendering::secrecy::SecretTemplates;
 use crate::agent::hook::reconcile::template::engine::{Options, check_vars};
 use crate::agent::hook::reconcile::template::host::has_host_read;
 use crate::agent::hook::reconcile::template::sandbox::SandboxError;
@@ -91,6 +92,33 @@ impl<'a> Review<'a> {
         let subjects = to_subjects(inputs);
         self.list_changes()
             .any(|(key, _)| subjects.iter().any(|subject| subject.has_key(key)))
+    }
+
+    /// Removes the reasons from the findings about the secret templates of a hook.
+    pub(crate) async fn hide_secrets(&mut self, inputs: &TemplateInputs) {
+        let mut secret = SecretTemplates::default();
+        for StoredTemplate { key, .. } in &inputs.templates {
+            let place = format!("{key}:");
+            if !self.findings.keys().any(|(_, text)| text.contains(&place)) {
+                continue;
+            }
+
+            let is_hidden =
+                self.hides_values && self.list_changes().any(|(changed, _)| changed == key);
+            if is_hidden
+                || self
+                    .client
+                    .is_secret_key(inputs.api, key)
+                    .await
+                    .unwrap_or(true)
+            {
+                secret.0.push(key.clone());
+            }
+        }
+
+        for ((severity, text), origin) in std::mem::take(&mut self.findings) {
+            self.add(severity, secret.hide(&text), &origin);
+        }
     }
 
     /// Checks that the proposed change does not break the hook's `vars` or templates. Only

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::prepare::{PrepareError, Prepared, look_up_host, prepare};
+use super::secrecy::hide_secrets;
 use crate::agent::hook::PrintLine;
 use crate::agent::hook::notify::Notify;
 use crate::agent::hook::reconcile::keys::feed::Feed;
@@ -99,7 +100,7 @@ impl HookRenderer {
                 ))
             })?;
 
-        let prepared = tokio::select! {
+        let mut prepared = tokio::select! {
             biased;
             prepared = prepare(Arc::clone(&self.plan), Arc::clone(tree), Ok(())) => prepared,
             never = self.show_if_slow() => match never {},
@@ -109,6 +110,8 @@ impl HookRenderer {
         {
             return Err(HostFailure(error.to_string()));
         }
+
+        hide_secrets(&self.plan, tree, &self.client, &mut prepared).await;
         Ok(prepared)
     }
 

@@ -3,9 +3,11 @@
 //! - `render` reads the templates and passes them to the sandbox.
 //! - `prepare` renders all of them from one snapshot of the keys.
 //! - `latest` cancels a rendering when newer keys arrive.
+//! - `secrecy` keeps the text of secret templates out of messages.
 //! - `empty_source` waits while a template file is empty because it is being overwritten.
 
 pub(crate) mod empty_source;
 pub(crate) mod latest;
 pub(crate) mod prepare;
 pub(crate) mod render;
+pub(crate) mod secrecy;

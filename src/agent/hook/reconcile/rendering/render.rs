@@ -128,12 +128,7 @@ impl<'h> Templates<'h> {
                 (key.clone(), decode_template(key, value)?)
             }
             TemplateText::Inline(text) => {
-                let name = format!(
-                    "{} (template of {})",
-                    self.hook_name,
-                    template.dest.display()
-                );
-                (name, text.clone())
+                (name_inline_template(self.hook_name, template), text.clone())
             }
         };
 
@@ -231,6 +226,11 @@ pub(crate) fn compile(
     Ok(sandbox::run_blocking(&job, &no_keys)?.warnings)
 }
 
+/// Returns the name by which messages refer to an `inline` template.
+pub(super) fn name_inline_template(hook_name: &str, template: &Template) -> String {
+    format!("{hook_name} (template of {})", template.dest.display())
+}
+
 fn is_in_key(template: &Template) -> bool {
     matches!(template.text, TemplateText::Key(_))
 }
@@ -253,5 +253,24 @@ mod tests {
 
         let error = check_syntax("t", "a\n{% for %}").expect_err("it is not valid");
         assert!(error.to_string().starts_with("t:2: "), "{error}");
+    }
+
+    #[test]
+    fn a_syntax_error_quotes_only_keywords() {
+        for text in [
+            "a{%hunter2",
+            "a{%endhunter2%}",
+            "{{a hunter2}}",
+            "{{'hunter2",
+            "{%block hunter2%}{%endblock a%}",
+            "{%block hunter2%}{%endblock%}{%block hunter2%}{%endblock%}",
+        ] {
+            let error = check_syntax("t", text).expect_err(text).to_string();
+            assert!(error.starts_with("t:1: "), "{error}");
+            assert!(!error.contains("hunter2"), "{error}");
+        }
+
+        let error = check_syntax("t", "{% endif %}").expect_err("nothing is open");
+        assert!(error.to_string().ends_with("endif"), "{error}");
     }
 }

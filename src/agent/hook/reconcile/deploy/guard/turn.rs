@@ -14,12 +14,12 @@ use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::rendering::prepare::{
     Prepared, SourceCheck, look_up_host, prepare,
 };
+use crate::agent::hook::reconcile::rendering::secrecy::hide_secrets;
+use crate::agent::hook::reconcile::service_names::ServiceNames;
 use crate::agent::hook::reconcile::storage::registration::{REQUEST_TIMEOUT, Registration};
 use crate::agent::rollout::Status;
 use crate::agent::rollout::deployer::ServiceProbe;
-use crate::agent::services::{
-    list_announced, list_reported, read_complete_report, warn_of_unknown_names,
-};
+use crate::agent::services::{list_announced, list_reported, read_complete_report};
 use crate::client::Fault;
 use crate::fleet::report::StepFailure;
 use crate::fleet::rollout::{HookFacts, Obstacle, QueueStatus, Request, RolloutStep};
@@ -40,6 +40,7 @@ const WATCH_PAUSE: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(super) struct TurnContext {
     pub(super) sources: SourceCheck,
+    service_names: ServiceNames,
     /// This host's services, as they were sent to the cluster in the hook's last `Applied` report.
     /// An idle hook uses this list to notice that the services have changed.
     pub(super) reported_services: Option<Vec<String>>,
@@ -123,18 +124,6 @@ impl Guard {
         };
 
         let announcers = &report.items.services;
-        let warnings = warn_of_unknown_names(&plan.list_expected_services(), announcers).await;
-        for warning in &warnings {
-            self.print(&format!("warning: {warning}"));
-        }
-
-        // Also put the warnings in the hook's status, so that `etcdctl doctor` shows them. They
-        // matter because a rollout neither withdraws nor waits for a service whose name is
-        // misspelled in `services`.
-        if !announcers.is_empty() {
-            self.update(|status| status.unknown_services = warnings);
-        }
-
         let services = &mut self.attempt.record.services;
         services.extend(list_reported(&report));
         services
@@ -243,6 +232,7 @@ impl Guard {
             RolloutStep::Unable { .. } | RolloutStep::Leave => {}
         }
 
+        Box::pin(self.check_service_names(facts)).await;
         self.send(&request).await;
         if is_ask
             && matches!(
@@ -251,6 +241,23 @@ impl Guard {
             )
         {
             Box::pin(self.fall_back()).await;
+        }
+    }
+
+    /// Warns of names in `services` that match nothing, and then declares all services as affected.
+    async fn check_service_names(&mut self, facts: &mut HookFacts) {
+        let names = &mut self.turn.service_names;
+        let has_changed = names.check(&self.attempt.plan, &self.attempt.client).await;
+
+        let warnings = &self.turn.service_names.warnings;
+        if has_changed {
+            for warning in warnings {
+                self.print(&format!("warning: {warning}"));
+            }
+            self.update(|status| status.unknown_services.clone_from(warnings));
+        }
+        if !warnings.is_empty() {
+            facts.affected = None;
         }
     }
 
@@ -326,7 +333,9 @@ impl Guard {
         // Ignore a failed lookup of the host's name and address, because `prepare` reports it when
         // rendering.
         let _ = look_up_host(plan, &tree, client).await;
-        let prepared = prepare(Arc::clone(plan), Arc::new(tree), Ok(())).await;
+        let tree = Arc::new(tree);
+        let mut prepared = prepare(Arc::clone(plan), Arc::clone(&tree), Ok(())).await;
+        hide_secrets(plan, &tree, client, &mut prepared).await;
         if prepared.files.is_ok() && prepared.hold.is_none() {
             self.print(&format!(
                 "the present state is halted; applying that of index {}",

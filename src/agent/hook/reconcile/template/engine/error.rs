@@ -10,6 +10,23 @@ use super::findings::Explained;
 use crate::util::user_file::excerpt;
 use crate::yaml::report::escape_controls;
 
+/// The statements that an error may name, with or without `end` before them.
+const KEYWORDS: [&str; 13] = [
+    "autoescape",
+    "block",
+    "call",
+    "elif",
+    "else",
+    "filter",
+    "for",
+    "if",
+    "macro",
+    "raw",
+    "set",
+    "trans",
+    "with",
+];
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{description}")]
 pub(crate) struct RenderError {
@@ -106,7 +123,7 @@ fn describe(source: &str, error: &Error) -> String {
         // Omit the unexpected argument's name if the template may use `**mapping`, because the name
         // could then come from a secret value.
         (kind @ ErrorKind::TooManyArguments, _) if source.contains("**") => kind.to_string(),
-        (ErrorKind::SyntaxError, Some(detail)) => detail.to_owned(),
+        (ErrorKind::SyntaxError, Some(detail)) => remove_names(detail).to_owned(),
         (ErrorKind::OutOfFuel, _) => String::from("the template takes too long"),
         (ErrorKind::WriteFailure, _) => {
             format!("the file is longer than {} MiB", TEXT_BYTES_MAX >> 20)
@@ -143,6 +160,27 @@ fn describe(source: &str, error: &Error) -> String {
     match trace::describe() {
         Some(keys) if is_about_value && !is_named => format!("{reason} ({keys})"),
         _ => reason,
+    }
+}
+
+/// Removes the template's own words from a syntax error. Text that does not parse may be a password
+/// rather than a template, even if nobody has marked its key as secret.
+fn remove_names(detail: &str) -> &str {
+    if let Some(name) = detail.strip_prefix("unknown statement ") {
+        let is_keyword = KEYWORDS.contains(&name.strip_prefix("end").unwrap_or(name));
+        return if is_keyword {
+            detail
+        } else {
+            "unknown statement after `{%`"
+        };
+    }
+
+    if detail.starts_with("mismatching name on block") {
+        "`endblock` names another block"
+    } else if detail.ends_with("defined twice") {
+        "a block is defined twice"
+    } else {
+        detail
     }
 }
 

@@ -9,6 +9,7 @@
 //! - [`withhold`] lets a hook withdraw a service temporarily, by writing a local file.
 //! - `lease_watch` watches those files.
 //! - `stop` asks systemd why the process is being stopped.
+//! - `queued_daemon` keeps that stop from blocking the start of the host's daemon.
 //!
 //! These modules do no I/O:
 //!
@@ -24,6 +25,7 @@ pub(crate) mod health;
 mod keyspace;
 mod lease_watch;
 mod output;
+mod queued_daemon;
 pub(crate) mod settings;
 mod settling;
 mod sharing;
@@ -38,7 +40,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::announcer::{Announcer, AnnouncerInput, AnnouncerParts, Connect};
@@ -108,8 +110,20 @@ impl<'a> Service<'a> {
             status,
         };
 
+        let stop_job = Notify::new();
+        let deadlock = async {
+            stop_job.notified().await;
+            Box::pin(queued_daemon::wait_for_deadlock(client)).await;
+            stderr::line(format_args!(
+                "etcdctl: exiting, because systemd starts etcd only after this stop; {} expires within {} s",
+                entry.key,
+                entry.ttl.as_secs()
+            ));
+        };
+
         let result = tokio::select! {
-            result = self.run(parts, connect, signals) => result,
+            result = self.run(parts, connect, signals, &stop_job) => result,
+            () = deadlock => Ok(()),
             never = settling.run() => never,
             never = drain.follow() => never,
         };
@@ -119,11 +133,13 @@ impl<'a> Service<'a> {
         result
     }
 
+    /// Announces the key until the stop is complete. Notifies `stop_job` if systemd is stopping this unit.
     async fn run(
         &self,
         parts: AnnouncerParts<'_>,
         connect: Connect<'_>,
         signals: &mut Signals,
+        stop_job: &Notify,
     ) -> Result<(), client::v3::Error> {
         let Entry {
             api,
@@ -162,6 +178,9 @@ impl<'a> Service<'a> {
             parts
                 .status
                 .update_facts(|facts| facts.stop = Some(trigger.to_cause()));
+            if !matches!(trigger, StopTrigger::Unknown | StopTrigger::Shutdown) {
+                stop_job.notify_one();
+            }
 
             let limits = StopLimits::of(trigger, parts.leases.has_turn());
             follower_deadline.set(Instant::now() + limits.followers);

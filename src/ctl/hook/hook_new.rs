@@ -38,7 +38,7 @@ templates:
     # Or `source: NAME.conf.j2`, a file beside this one.
     inline: |
       # Written by etcd's hook NAME; changes are overwritten.
-      {%- for service in ls('/services') if service.value is address %}
+      {%- for service in ls('/services') if service.value is backend %}
       server {{ service.value }}
       {%- else %}
       # no service

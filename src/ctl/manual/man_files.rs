@@ -54,7 +54,7 @@ templates:
   - dest: /etc/proxy.conf
     check: [proxy, --check, \"{{path}}\"]
     inline: |
-      {%- for service in ls('/services') if service.value is address %}
+      {%- for service in ls('/services') if service.value is backend %}
       server {{ service.value }}
       {%- endfor %}
 command: [systemctl, reload, proxy]";
@@ -76,7 +76,7 @@ const HOOK_SECTIONS: [(&str, &[HookKey], HookKind); 4] = [
 ];
 
 /// The templates' additions to Jinja.
-const FUNCTIONS: [(&str, &str); 14] = [
+const FUNCTIONS: [(&str, &str); 15] = [
     (
         "get(KEY, DEFAULT)",
         "Value of a key. Without a default, printing a missing one is an error.",
@@ -110,6 +110,10 @@ const FUNCTIONS: [(&str, &str); 14] = [
     (
         "host.name, host.address",
         "Name and address of this host's etcd.",
+    ),
+    (
+        "is backend",
+        "Test for a HOST:PORT that resolves on this host. It warns of any other value.",
     ),
     (
         "is address, is host, is name",

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::output::{self, Signature, WriteError};
 use super::rendering::secrecy::SecrecyCache;
+use super::rendering::resolver::Resolver;
 use super::schedule::Wait;
 use super::template::engine::{OrderVerdicts, Variables};
 use super::template::host::HostVariable;
@@ -80,6 +81,7 @@ pub(crate) struct StatePlan {
     /// hook warns. The result is cached because finding it requires rendering the template twice.
     pub(super) order_verdicts: Arc<Mutex<OrderVerdicts>>,
     pub(super) secrecy: Arc<SecrecyCache>,
+    pub(super) resolver: Resolver,
 }
 
 /// The resolved settings of one output file.
@@ -126,6 +128,7 @@ impl StatePlan {
             host: HostVariable::default(),
             order_verdicts: Arc::default(),
             secrecy: Arc::default(),
+            resolver: Resolver::default(),
             wait: hook.wait,
             files: files.collect::<Result<_, _>>()?,
             verify: hook.verify.as_ref().map(|words| CommandSpec {

@@ -260,6 +260,7 @@ impl Run {
                 () = sleep_until(due), if due.is_some() => {}
                 _ = clock.tick(), if is_idle => {
                     self.poll_files();
+                    self.poll_names();
                     self.skip_unreadable_changes();
                 }
                 _ = stage.wait_for(|stage| *stage >= Stage::Stopping), if !is_stopping => is_stopping = true,
@@ -349,6 +350,13 @@ impl Run {
         }
     }
 
+    /// Schedules a new rendering if the name of a skipped backend has begun to resolve.
+    fn poll_names(&mut self) {
+        if self.plan.resolver.poll_skipped() && self.schedule.due_at().is_none() {
+            self.schedule.mark_changed(Instant::now());
+        }
+    }
+
     /// Passes the rendered files to the task that applies them. Returns an exit code if a failure
     /// stops the hook.
     fn handle_prepared(&mut self, ended: Result<Option<Prepared>, JoinError>) -> Option<u8> {
@@ -403,7 +411,8 @@ impl Run {
     /// Publishes a rendering's warnings in the hook's status, and logs the new warnings.
     fn show_warnings(&self, prepared: &Prepared) {
         // Keep the previous warnings after an error, because the previous files stay in place.
-        if prepared.files.is_err() {
+        // But prefer warnings that may explain the error, as when all backends were skipped.
+        if prepared.files.is_err() && prepared.warnings.is_empty() {
             return;
         }
 

@@ -206,7 +206,25 @@ async fn run_job(
     // Reuse the cached `order_verdicts`, because computing them takes a second rendering. They
     // decide whether to warn that a template's output depends on the order of a mapping's keys.
     job.order_verdicts.clone_from(&lock_verdicts());
-    let rendering = sandbox::run(job, tree).await?;
+    let mut rendering = sandbox::run(job.clone(), tree).await?;
+
+    // Render again without the backends whose names do not resolve. The template may then test
+    // further names, such as that of a fallback.
+    let mut names = rendering.host_names.clone();
+    loop {
+        let unresolved = plan.resolver.find_unresolved(&names).await;
+        if unresolved == job.unresolved {
+            break;
+        }
+
+        job.unresolved = unresolved;
+        rendering = sandbox::run(job.clone(), tree).await?;
+        if rendering.host_names.is_subset(&names) {
+            break;
+        }
+        names.append(&mut rendering.host_names);
+    }
+
     lock_verdicts().clone_from(&rendering.order_verdicts);
     Ok(rendering)
 }

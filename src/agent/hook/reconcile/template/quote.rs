@@ -27,8 +27,28 @@ pub(crate) fn is_host(text: &str) -> bool {
         .and_then(|rest| rest.strip_suffix(']'));
     match inside {
         Some(inside) => inside.parse::<Ipv6Addr>().is_ok(),
-        None => is_name(text) && !text.contains('_'),
+        None => is_name(text) && !text.contains('_') && !is_malformed(text),
     }
+}
+
+/// Returns whether a host has an empty or overlong label, or is a mistyped IPv4 address.
+fn is_malformed(host: &str) -> bool {
+    const LABEL_BYTES_MAX: usize = 63;
+
+    let labels = Vec::from_iter(host.strip_suffix('.').unwrap_or(host).split('.'));
+    if labels
+        .iter()
+        .any(|label| label.is_empty() || label.len() > LABEL_BYTES_MAX)
+    {
+        return true;
+    }
+
+    // Resolvers accept short forms such as 127.1, so judge only four or more numbers.
+    let is_numeric = host
+        .bytes()
+        .all(|byte| byte.is_ascii_digit() || byte == b'.');
+    let is_ipv4 = labels.len() == 4 && labels.iter().all(|label| label.parse::<u8>().is_ok());
+    is_numeric && labels.len() >= 4 && !is_ipv4
 }
 
 pub(crate) fn is_name(text: &str) -> bool {
@@ -131,6 +151,9 @@ mod tests {
             "-a:1",
             "::1:80",
             "a_b:80",
+            "a..b:80",
+            "127.0.0.256:80",
+            "10.0.0.1.5:80",
             "unix:/run/x:80",
         ] {
             assert!(!is_address(bad), "{bad}");

@@ -9,7 +9,7 @@ use super::super::host::has_host_read;
 use super::super::text::{self, invalid};
 use super::super::{ansible, filters, readers, trace};
 use super::code::Names;
-use super::{Input, Options, Variables, error, probe};
+use super::{HostNames, Input, Options, Variables, backend, error, probe};
 use crate::agent::hook::confd;
 use crate::agent::hook::reconcile::keys::tree::Tree;
 
@@ -44,6 +44,7 @@ pub(super) fn build(
     engine.add_function("fail", error::fail);
 
     filters::add(&mut engine);
+    backend::add(&mut engine, HostNames::new());
     if options.is_ansible {
         ansible::configure(&mut engine);
     }
@@ -54,6 +55,7 @@ pub(super) fn build(
 /// Sets the instruction limit, the globals and the handling of undefined values for one template.
 pub(super) fn adapt(engine: &mut Environment<'_>, input: &Input<'_>, names: &Names<'_>) {
     engine.set_fuel(input.fuel);
+    backend::add(engine, input.unresolved.clone());
     if has_host_read(input.text) {
         engine.add_global("host", input.host.to_value());
     }

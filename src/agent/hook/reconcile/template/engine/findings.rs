@@ -105,6 +105,10 @@ pub(super) struct Findings {
     /// Finding out whether sorting has changed the output takes a second render. The answer is
     /// cached, with these hashes as part of the cache key (see `order::fingerprint`).
     pub(super) reordered_names: BTreeSet<u64>,
+    /// The host names that the test `backend` has seen.
+    pub(super) host_names: BTreeSet<String>,
+    /// A warning for each value that the test `backend` has rejected.
+    pub(super) skipped_backends: BTreeSet<String>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,
     /// The error message if the template read a `vars` value that hooks do not support, such as one

@@ -9,11 +9,13 @@
 //! - `line_breaks` keeps a key's value from injecting lines into a `syntax: ansible` template's
 //!   output.
 //! - `code` and `unknown` analyze the bytecode without running it.
+//! - `backend` tests the addresses of a balancer's backends.
 //! - `vars` provides the typed variables.
 //!
 //! A key's value is data, and is never parsed as a template. The caller limits time and memory, and
 //! supplies a large stack.
 
+mod backend;
 mod code;
 mod document;
 mod environment;
@@ -44,6 +46,7 @@ use crate::agent::hook::reconcile::keys::tree::Tree;
 use crate::agent::hook::subject::Api;
 use crate::yaml::report::escape_controls;
 
+pub(crate) use backend::HostNames;
 pub(crate) use error::RenderError;
 pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
@@ -84,6 +87,8 @@ pub(crate) struct Input<'a> {
     pub(crate) environment: &'a Variables,
     pub(crate) vars: &'a Vars,
     pub(crate) host: &'a HostFacts,
+    /// The host names that are known not to resolve.
+    pub(crate) unresolved: &'a HostNames,
     /// A cache of whether sorting mappings by key changes the template's output, from the previous
     /// rendering. On a cache miss, the engine renders twice to decide whether to warn about the
     /// order.
@@ -99,6 +104,8 @@ pub(crate) struct Output {
     /// Warnings of the form `NAME:LINE: MESSAGE`. They never contain a key's value, which may be secret.
     pub(crate) warnings: Vec<String>,
     pub(crate) order_verdicts: OrderVerdicts,
+    /// The host names of the backends that the template has tested.
+    pub(crate) host_names: HostNames,
 }
 
 /// Runs the template in `input` against its snapshot of the keys, and returns the text with any
@@ -127,6 +134,8 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
     let (result, findings) = program.run(&engine, input, mode);
     let found = findings.warnings.iter();
     warnings.extend(found.map(|warning| locate(name, warning.line, &warning.message)));
+    let skipped = findings.skipped_backends.iter();
+    warnings.extend(skipped.map(|warning| escape_controls(warning)));
     let text = match result {
         Ok(text) => text,
         Err(error) => return Err(RenderError { warnings, ..error }),
@@ -160,6 +169,7 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
         text,
         warnings,
         order_verdicts,
+        host_names: findings.host_names,
     })
 }
 

@@ -77,6 +77,7 @@ fn serve_job(socket: &Arc<UnixStream>) -> io::Result<()> {
         let reply = Reply::Rendered {
             warnings: output.warnings,
             order_verdicts: output.order_verdicts,
+            host_names: output.host_names,
         };
         or_exit(wire::send(stream, &reply));
         or_exit(wire::write_frame(stream, output.text.as_bytes()));

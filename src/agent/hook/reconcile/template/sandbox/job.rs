@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::agent::hook::reconcile::keys::tree::Tree;
 use crate::agent::hook::reconcile::template::engine::{
-    self, Input, Options, OrderVerdicts, Output, RenderError, Vars,
+    self, HostNames, Input, Options, OrderVerdicts, Output, RenderError, Vars,
 };
 use crate::agent::hook::reconcile::template::host::HostFacts;
 
@@ -17,12 +17,14 @@ pub(super) const STACK_BYTES: usize = 32 << 20;
 
 /// A request to the rendering process: a hook's templates and their inputs. The keys are not
 /// included, because that process fetches them on demand.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Job {
     pub(crate) templates: Vec<JobTemplate>,
     /// The keys whose values define template variables, as listed in the hook's `vars` setting.
     pub(crate) vars: Vec<String>,
     pub(crate) host: HostFacts,
+    /// The host names of backends that are known not to resolve.
+    pub(crate) unresolved: HostNames,
     pub(crate) order_verdicts: OrderVerdicts,
     pub(crate) task: Task,
 }
@@ -40,7 +42,7 @@ pub(crate) enum Task {
 }
 
 /// A template's source text, with the settings that the child process needs to render it.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct JobTemplate {
     /// The template's name in errors and warnings.
     pub(crate) name: String,
@@ -56,6 +58,7 @@ pub(crate) struct Rendering {
     pub(crate) texts: Vec<String>,
     pub(crate) warnings: Vec<String>,
     pub(crate) order_verdicts: OrderVerdicts,
+    pub(crate) host_names: HostNames,
 }
 
 impl Job {
@@ -80,6 +83,7 @@ impl Job {
                 text: String::new(),
                 warnings,
                 order_verdicts: OrderVerdicts::new(),
+                host_names: HostNames::new(),
             };
 
             let output = match self.task {
@@ -91,6 +95,7 @@ impl Job {
                     environment: &Arc::new(environment.clone()),
                     vars: &vars,
                     host: &self.host,
+                    unresolved: &self.unresolved,
                     order_verdicts: &self.order_verdicts,
                     fuel,
                 })?,
@@ -111,6 +116,7 @@ impl Rendering {
     pub(super) fn push(&mut self, output: Output) {
         self.texts.push(output.text);
         self.order_verdicts.extend(output.order_verdicts);
+        self.host_names.extend(output.host_names);
         for warning in output.warnings {
             if !self.warnings.contains(&warning) {
                 self.warnings.push(warning);

@@ -10,7 +10,7 @@ use std::io::{self, Read, Write};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::agent::hook::reconcile::template::engine::{OrderVerdicts, RenderError};
+use crate::agent::hook::reconcile::template::engine::{HostNames, OrderVerdicts, RenderError};
 
 /// A message from the child process to its parent.
 #[derive(Serialize, Deserialize)]
@@ -23,6 +23,7 @@ pub(super) enum Reply {
     Rendered {
         warnings: Vec<String>,
         order_verdicts: OrderVerdicts,
+        host_names: HostNames,
     },
     Failed(RenderError),
 }

@@ -201,6 +201,7 @@ impl Supervised<'_> {
                 Reply::Rendered {
                     warnings,
                     order_verdicts,
+                    host_names,
                 } => {
                     let text =
                         String::from_utf8(wire::read_frame(self)?).map_err(io::Error::other)?;
@@ -208,6 +209,7 @@ impl Supervised<'_> {
                         text,
                         warnings,
                         order_verdicts,
+                        host_names,
                     });
                 }
             }

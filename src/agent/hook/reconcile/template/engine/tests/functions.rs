@@ -115,3 +115,31 @@ fn errors_have_a_line_and_endless_templates_end() {
     let endless = "{% for a in range(99999) %}{% for b in range(99999) %}{% endfor %}{% endfor %}";
     assert_eq!(bad(endless), "t:1: the template takes too long");
 }
+
+#[test]
+fn an_unusable_backend_is_skipped_and_its_key_is_named() {
+    let text = "{% for n in ls('/s') if n.value is backend %}{{ n.value }};{% endfor %}";
+
+    for options in [LENIENT, STRICT, ANSIBLE] {
+        for bad in [
+            "unknown:80",
+            "127.0.0.256:80",
+            "0.0.0.0:80",
+            "[::]:80",
+            "web7",
+        ] {
+            let keys = [("/s/a", "known:80"), ("/s/b", bad), ("/s/c", "[::1]:80")];
+            let output = render_with(text, options, &keys, &[]).expect("it renders");
+
+            assert_eq!(output.text, "known:80;[::1]:80;");
+            assert!(output.host_names.contains("known"));
+            let [warning] = &output.warnings[..] else {
+                panic!("{:?}", output.warnings);
+            };
+            assert!(
+                warning.contains("key /s/b") && !warning.contains(bad),
+                "{warning}"
+            );
+        }
+    }
+}

@@ -53,6 +53,7 @@ fn render_after(
         environment: &Arc::new([(String::from("SITE"), String::from("a"))].into()),
         vars: &vars,
         host: &host,
+        unresolved: &HostNames::from([String::from("unknown")]),
         order_verdicts,
         fuel: Some(100_000),
     })

@@ -9,7 +9,10 @@ use tokio::time::timeout;
 /// The timeout for one run of `systemctl`.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
-const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,Job,InactiveExitTimestampMonotonic,BindsTo,Requires,PartOf";
+/// The timeout for `daemon-reload`, which is as long as systemd waits for its generators.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(90);
+
+const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,Job,MainPID,StateChangeTimestampMonotonic,InactiveExitTimestampMonotonic,BindsTo,Requires,PartOf";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UnitState {
@@ -18,6 +21,10 @@ pub(crate) struct UnitState {
     has_job: bool,
     /// The monotonic time of the unit's last start, or zero if systemd has unloaded the unit since.
     started_at: u64,
+    /// The monotonic time of the last change of state, such as the end of a reload.
+    changed_at: u64,
+    /// The ID of the main process, or zero if there is none.
+    pub(super) main_pid: u32,
     /// The units in `BindsTo=`. This unit stops when any of them becomes inactive.
     pub(super) binds_to: Vec<String>,
     /// The units in `Requires=` and `PartOf=`, whose stop and restart jobs propagate to this unit.
@@ -56,6 +63,10 @@ impl UnitState {
             started_at: get("InactiveExitTimestampMonotonic")
                 .and_then(|time| time.parse().ok())
                 .unwrap_or(0),
+            changed_at: get("StateChangeTimestampMonotonic")
+                .and_then(|time| time.parse().ok())
+                .unwrap_or(0),
+            main_pid: get("MainPID").and_then(|pid| pid.parse().ok()).unwrap_or(0),
             binds_to: list("BindsTo").collect(),
             depends_on: list("Requires").chain(list("PartOf")).collect(),
         })
@@ -70,6 +81,15 @@ impl UnitState {
 
     pub(crate) fn has_started_since(&self, earlier: &Self) -> bool {
         self.started_at > earlier.started_at
+    }
+
+    pub(crate) fn has_changed_since(&self, earlier: &Self) -> bool {
+        self.changed_at != earlier.changed_at
+    }
+
+    /// Returns whether the unit is reloading or has a job.
+    pub(crate) fn is_changing(&self) -> bool {
+        self.active_state == "reloading" || self.has_job
     }
 
     /// Returns whether the unit has ended and has no queued job.
@@ -92,8 +112,26 @@ impl UnitState {
     }
 }
 
+/// Returns whether the files of `unit` have changed since systemd read them.
+pub(super) async fn needs_daemon_reload(unit: &str) -> bool {
+    let shown = run_systemctl(&["show", "--property=NeedDaemonReload", "--", unit]).await;
+    shown.is_some_and(|shown| shown.trim_end() == "NeedDaemonReload=yes")
+}
+
+/// Makes systemd read all unit files again, and returns whether that has succeeded.
+pub(super) async fn reload_daemon() -> bool {
+    let arguments = ["daemon-reload", "--no-ask-password"];
+    run_systemctl_within(RELOAD_TIMEOUT, &arguments)
+        .await
+        .is_some()
+}
+
 /// Runs `systemctl`, and returns its output if it succeeds in time.
 pub(super) async fn run_systemctl(arguments: &[&str]) -> Option<String> {
+    run_systemctl_within(QUERY_TIMEOUT, arguments).await
+}
+
+async fn run_systemctl_within(limit: Duration, arguments: &[&str]) -> Option<String> {
     let running = Command::new("systemctl")
         .args(arguments)
         .env_remove("NOTIFY_SOCKET")
@@ -101,7 +139,7 @@ pub(super) async fn run_systemctl(arguments: &[&str]) -> Option<String> {
         .kill_on_drop(true)
         .output();
 
-    let output = timeout(QUERY_TIMEOUT, running).await.ok()?.ok()?;
+    let output = timeout(limit, running).await.ok()?.ok()?;
     if !output.status.success() {
         return None;
     }

@@ -40,6 +40,21 @@ impl Entry<'_> {
         (self.ttl / 6).clamp(SECOND, REQUEST_TIMEOUT)
     }
 
+    /// Describes why the cluster has refused the key. If a permission is missing, names the grant.
+    pub(super) fn explain_refusal(&self, error: &v3::Error) -> String {
+        let is_denied_in_v2 = matches!(error, v3::Error::Client(error) if error.is_unauthorized());
+        if !is_denied_in_v2 && !error.is_permission_denied() {
+            return error.to_string();
+        }
+
+        let key = generalize(self.key);
+        let grant = match self.api {
+            Api::V2 => format!("grant ROLE --path '{key}' --readwrite"),
+            Api::V3 => format!("grant-permission ROLE readwrite '{key}'"),
+        };
+        format!("access denied; run etcdctl role {grant}")
+    }
+
     /// Awaits a request with a timeout. After a timeout, the client switches to the next member.
     pub(super) async fn limit<T>(
         &self,
@@ -50,6 +65,15 @@ impl Entry<'_> {
             client.prefer_next();
             AnnounceFailure::Unavailable("no response".to_owned())
         })
+    }
+}
+
+/// Replaces this host's name at the end of `key` by `${host}`, so that one grant serves all hosts.
+fn generalize(key: &str) -> String {
+    let host = nix::unistd::gethostname().unwrap_or_default();
+    match key.rsplit_once('/') {
+        Some((service, instance)) if host == instance => format!("{service}/${{host}}"),
+        Some(_) | None => key.to_owned(),
     }
 }
 

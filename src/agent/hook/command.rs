@@ -137,6 +137,8 @@ pub(crate) enum Outcome {
     TimedOut(Duration),
     /// The command was terminated because this process is stopping.
     Stopped,
+    /// The command succeeded, but a program still uses its old configuration. Holds the reason.
+    NotLoaded(String),
     /// The command could not be started. `found` tells whether its program exists.
     NotStarted {
         found: bool,
@@ -155,6 +157,7 @@ impl Outcome {
             Self::Exited(code) => u8::try_from(*code).unwrap_or(u8::MAX),
             Self::Signalled(signal) => u8::try_from(CODE_SIGNALLED + signal).unwrap_or(u8::MAX),
             Self::TimedOut(_) => CODE_TIMED_OUT,
+            Self::NotLoaded(_) => 1,
             Self::Stopped => {
                 u8::try_from(CODE_SIGNALLED + Signal::SIGTERM as i32).unwrap_or(u8::MAX)
             }
@@ -176,6 +179,7 @@ impl fmt::Display for Outcome {
                 write!(f, "timed out after {} s", limit.as_secs_f64())
             }
             Self::Stopped => write!(f, "was terminated at shutdown"),
+            Self::NotLoaded(reason) => write!(f, "succeeded, but {reason}"),
             Self::NotStarted { cause, .. } => write!(f, "cannot be started: {cause}"),
         }
     }
@@ -190,6 +194,7 @@ impl Outcome {
                 .map_or_else(|_| format!("signal {signal}"), |signal| signal.to_string()),
             Self::TimedOut(limit) => format!("timeout after {} s", limit.as_secs_f64()),
             Self::Stopped => String::from("terminated"),
+            Self::NotLoaded(reason) => reason.clone(),
             Self::NotStarted { .. } => String::from("cannot be started"),
         }
     }

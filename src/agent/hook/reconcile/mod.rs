@@ -14,7 +14,7 @@
 //! 1. `keys` provides a consistent snapshot of the hook's keys.
 //! 2. `rendering` turns that snapshot into file contents, using the engine in `template`.
 //! 3. `deploy` checks the files, replaces them through `output`, runs the command, and rolls back
-//!    after a failure.
+//!    after a failure. `loading` checks that the command has put the files in force.
 //! 4. `storage` records the result in the state directory.
 //!
 //! A hook with `verify`, `on-failure: rollback` or `rollout` is called *guarded*. A guarded hook
@@ -26,6 +26,7 @@ mod digest;
 mod edits;
 pub(super) mod keys;
 mod link;
+mod loading;
 mod output;
 mod plan;
 mod plan_warnings;

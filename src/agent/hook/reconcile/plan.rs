@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use super::loading::UnitFiles;
 use super::output::{self, Signature, WriteError};
-use super::rendering::secrecy::SecrecyCache;
 use super::rendering::resolver::Resolver;
+use super::rendering::secrecy::SecrecyCache;
 use super::schedule::Wait;
 use super::template::engine::{OrderVerdicts, Variables};
 use super::template::host::HostVariable;
@@ -82,6 +83,7 @@ pub(crate) struct StatePlan {
     pub(super) order_verdicts: Arc<Mutex<OrderVerdicts>>,
     pub(super) secrecy: Arc<SecrecyCache>,
     pub(super) resolver: Resolver,
+    pub(super) unit_files: UnitFiles,
 }
 
 /// The resolved settings of one output file.
@@ -129,6 +131,7 @@ impl StatePlan {
             order_verdicts: Arc::default(),
             secrecy: Arc::default(),
             resolver: Resolver::default(),
+            unit_files: UnitFiles::default(),
             wait: hook.wait,
             files: files.collect::<Result<_, _>>()?,
             verify: hook.verify.as_ref().map(|words| CommandSpec {

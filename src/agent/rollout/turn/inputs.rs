@@ -51,6 +51,19 @@ pub(crate) struct Observation {
     pub(crate) has_newer_files: bool,
     /// The statuses of the affected services, by key. Services without an announcer are absent.
     pub(crate) services: BTreeMap<String, ServiceStatus>,
+    pub(crate) arrival: Option<Arrival>,
+}
+
+/// An obstacle to announcing a service that the hook names, even if the service was not announced
+/// before the turn. Later variants are more serious.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Arrival {
+    /// The announcer has yet to write its key. The string describes its state.
+    Pending(String),
+    /// The announcer cannot reach the cluster.
+    Disconnected,
+    /// The cluster has refused the key. The string names the key and the remedy.
+    Refused(String),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -147,7 +160,10 @@ impl Observation {
 
         if self.is_daemon_down {
             Some(Delay::Daemon)
-        } else if self.is_cluster_down || self.services.values().any(is_disconnected) {
+        } else if self.is_cluster_down
+            || self.arrival == Some(Arrival::Disconnected)
+            || self.services.values().any(is_disconnected)
+        {
             Some(Delay::Cluster)
         } else {
             None

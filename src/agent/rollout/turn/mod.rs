@@ -16,8 +16,8 @@ mod tests;
 use std::time::{Duration, Instant};
 
 pub(crate) use self::inputs::{
-    AffectedService, Announcement, AwaitedFollower, Delay, Observation, ServiceStatus, StopRequest,
-    TurnPlan, UnitProgress,
+    AffectedService, Announcement, Arrival, AwaitedFollower, Delay, Observation, ServiceStatus,
+    StopRequest, TurnPlan, UnitProgress,
 };
 use self::service::{ReturnProgress, TrackedService};
 use crate::fleet::rollout::coordinator::rules::Rule;
@@ -109,6 +109,11 @@ pub(crate) enum Loss {
     /// announcer's status.
     #[error("not announced again: {0}")]
     Missing(String),
+    /// A named service that the command has started was not announced in time.
+    #[error("not announced: {0}")]
+    NotArrived(String),
+    #[error("the announcement {0}")]
+    Refused(String),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,6 +203,15 @@ impl Turn {
 
     pub(crate) fn phase(&self) -> TurnPhase {
         self.phase
+    }
+
+    /// Returns whether the command has succeeded, even if the next phase has yet to begin.
+    pub(crate) fn has_run_command(&self) -> bool {
+        match self.phase {
+            TurnPhase::Withdrawing | TurnPhase::Replacing => false,
+            TurnPhase::Command => self.task == Task::Succeeded,
+            TurnPhase::Verifying | TurnPhase::Returning => true,
+        }
     }
 
     /// Returns what is delaying the turn, if anything. Either the daemon or cluster is down, or
@@ -293,7 +307,8 @@ impl Turn {
         // paused. Ignore the outage if the change affects no announced service, because the turn
         // then needs neither the cluster nor the daemon.
         let outage = observed.find_outage();
-        let is_outage = outage.is_some() && !self.services.is_empty();
+        let awaits_arrival = self.phase == TurnPhase::Returning && observed.arrival.is_some();
+        let is_outage = outage.is_some() && (awaits_arrival || !self.services.is_empty());
         if is_outage {
             self.last_outage = Some(now);
             self.delay = outage;
@@ -472,7 +487,7 @@ impl Turn {
 
     fn await_verify(&mut self, observed: &Observation) -> TurnAction {
         if self.task == Task::Succeeded || !self.plan.has_verify {
-            return self.begin_return();
+            return self.begin_return(observed);
         }
 
         // End the turn if a newer change has arrived, but first give `verify` a short time to pass.
@@ -501,9 +516,9 @@ impl Turn {
         }
     }
 
-    fn begin_return(&mut self) -> TurnAction {
+    fn begin_return(&mut self, observed: &Observation) -> TurnAction {
         self.has_verified = true;
-        if !self.has_return() {
+        if !self.has_return() && observed.arrival.is_none() {
             return TurnAction::End(TurnEnd::Passed);
         }
 
@@ -558,6 +573,9 @@ impl Turn {
     /// - `Ok(Some(_))` if the turn has succeeded, subject to a final run of `verify`.
     /// - `Err(_)` to end the turn at once.
     fn judge_return(&self, observed: &Observation) -> Result<Option<TurnEnd>, TurnEnd> {
+        if let Some(Arrival::Refused(cause)) = &observed.arrival {
+            return Err(TurnEnd::NotBack(Loss::Refused(cause.clone())));
+        }
         if let Some(death) = self.find_death() {
             return Err(death);
         }
@@ -569,6 +587,10 @@ impl Turn {
             self.find_missing()
         };
         let Some(missing) = missing else {
+            if let Some(arrival) = &observed.arrival {
+                return self.judge_arrival(arrival, observed).map_or(Ok(None), Err);
+            }
+
             let are_back = self
                 .services
                 .iter()
@@ -596,6 +618,21 @@ impl Turn {
         } else {
             Ok(None)
         }
+    }
+
+    /// Returns the end of the turn if it should stop waiting for a service's first announcement.
+    fn judge_arrival(&self, arrival: &Arrival, observed: &Observation) -> Option<TurnEnd> {
+        let overdue = self.clock.spent.saturating_sub(self.plan.hold);
+        if overdue < self.plan.verify_timeout {
+            let is_superseded = observed.has_newer_files && overdue >= RETURN_GRACE;
+            return is_superseded.then_some(TurnEnd::Superseded);
+        }
+
+        let status = match arrival {
+            Arrival::Pending(status) | Arrival::Refused(status) => status.clone(),
+            Arrival::Disconnected => Delay::Cluster.to_string(),
+        };
+        Some(TurnEnd::NotBack(Loss::NotArrived(status)))
     }
 
     /// Returns whether passing `verify` is enough for the turn to succeed, even if a service stays

@@ -320,3 +320,36 @@ fn a_hook_without_services_rolls_back_a_change_that_keeps_its_host_cut_off() {
     host.assert_phase_after(600, TurnPhase::Returning);
     assert!(matches!(host.run(40), Some(TurnEnd::NotBack(_))));
 }
+
+#[test]
+fn a_first_run_waits_for_its_announcement() {
+    let pending = Arrival::Pending("starting".into());
+    let lost = |loss| Some(TurnEnd::NotBack(loss));
+
+    for has_verify in [false, true] {
+        for (later, expected) in [
+            (None, Some(TurnEnd::Passed)),
+            (Some(Arrival::Disconnected), None),
+            (
+                Some(pending.clone()),
+                lost(Loss::NotArrived("starting".into())),
+            ),
+            (
+                Some(Arrival::Refused("denied".into())),
+                lost(Loss::Refused("denied".into())),
+            ),
+        ] {
+            let mut host = Host::new(TurnPlan {
+                has_verify,
+                hold: Duration::ZERO,
+                services: Vec::new(),
+                ..named()
+            });
+            host.observed.arrival = Some(pending.clone());
+            assert_eq!(host.run(15), None);
+
+            host.observed.arrival = later;
+            assert_eq!(host.run(60), expected);
+        }
+    }
+}

@@ -125,6 +125,9 @@ impl Activation {
 
         let mut observed = self.observer.observe(is_after_command).await;
         observed.has_newer_files = self.has_newer_files;
+        if self.turn.has_run_command() {
+            observed.arrival = self.observer.observe_arrivals(self.turn.phase()).await;
+        }
         self.turn.next(&observed, Instant::now())
     }
 
@@ -202,6 +205,13 @@ impl Attempt {
             activation.lock = self.lock_commands().await?;
         }
         activation.observer.note_units().await;
+        // A rollback cannot repair an announcement that was already missing before the change.
+        if !activation.terms.is_rollback {
+            activation
+                .observer
+                .expect_services(self.plan.named_services())
+                .await;
+        }
 
         match Box::pin(self.drive(activation)).await {
             // If the hook is being stopped, report an interruption instead of a failure. The error
@@ -323,12 +333,7 @@ impl Attempt {
                     let response = self.confirm(&mut activation.terms).await;
                     activation.turn.confirmed(response.as_ref(), Instant::now());
                 }
-                TurnAction::RunCommand if self.plan.spec.words.is_empty() => {
-                    activation.turn.finished(true)
-                }
-                TurnAction::RunCommand => {
-                    activation.process = TurnProcess::start(self, &self.plan.spec)
-                }
+                TurnAction::RunCommand => activation.process = TurnProcess::start_command(self),
                 TurnAction::Verify => match &self.plan.verify {
                     Some(verify) => activation.process = TurnProcess::start(self, verify),
                     None => activation.turn.finished(true),

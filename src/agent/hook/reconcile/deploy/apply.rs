@@ -187,6 +187,8 @@ impl ApplyError {
             ),
             Self::Return(Loss::Died(_)) => String::from("a service has died"),
             Self::Return(Loss::Missing(_)) => String::from("a service is not announced again"),
+            Self::Return(Loss::NotArrived(_)) => String::from("a service is not announced"),
+            Self::Return(loss @ Loss::Refused(_)) => loss.to_string(),
             Self::Lost(_) => String::from("file not written"),
             Self::Held(_) => String::from("files kept, because keys are missing"),
             Self::Check(_, outcome) | Self::HookCheck(outcome) => {

@@ -7,11 +7,13 @@
 //! - `activate` runs the hook's command and `verify`.
 //! - `process` manages the child processes for `activate`.
 //! - `observer` monitors the affected services.
+//! - `arrivals` monitors the named services that were not announced before.
 //! - `withheld` keeps the services from being announced until they are verified.
 //! - `deferred` syncs files to disk while the command runs.
 
 pub(crate) mod activate;
 pub(crate) mod apply;
+mod arrivals;
 pub(crate) mod deferred;
 pub(crate) mod file_checks;
 pub(crate) mod guard;

@@ -10,8 +10,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::arrivals::ArrivalWatch;
 use crate::agent::rollout::turn::{
-    Announcement, AwaitedFollower, Observation, ServiceStatus, StopRequest, UnitProgress,
+    Announcement, Arrival, AwaitedFollower, Observation, ServiceStatus, StopRequest, TurnPhase,
+    UnitProgress,
 };
 use crate::agent::services::{LocalService, has_queued_announcer, is_incomplete, is_only_drained};
 use crate::agent::unit::UnitState;
@@ -39,6 +41,7 @@ pub(crate) struct Observer {
     /// The earlier states of each service's systemd unit, by service name, used to detect a restart
     /// or crash. Recording starts just before the hook's command runs.
     units: BTreeMap<String, UnitHistory>,
+    arrivals: Vec<ArrivalWatch>,
     cluster: watch::Sender<ClusterState>,
     _probing: JoinSet<()>,
 }
@@ -75,6 +78,7 @@ impl Observer {
             client: Arc::clone(client),
             services: services.to_vec(),
             units: BTreeMap::new(),
+            arrivals: Vec::new(),
             cluster,
             _probing: probing,
         }
@@ -104,6 +108,40 @@ impl Observer {
             };
             self.units.insert(service.name.clone(), history);
         }
+    }
+
+    /// Begins to watch the announcers of `names`, including those that the command will start.
+    pub(crate) async fn expect_services(&mut self, names: &[String]) {
+        if !names.is_empty()
+            && let Ok(report) = read_own_report(&self.client).await
+        {
+            let watches = names
+                .iter()
+                .map(|name| ArrivalWatch::new(name, &report.items.services));
+            self.arrivals = watches.collect();
+        }
+    }
+
+    /// Returns the most serious obstacle to announcing the expected services.
+    pub(crate) async fn observe_arrivals(&mut self, phase: TurnPhase) -> Option<Arrival> {
+        if self.arrivals.is_empty() {
+            return None;
+        }
+        let report = match read_own_report(&self.client).await {
+            Ok(report) => report,
+            Err(error) => {
+                return (error.kind() == ErrorKind::NotConnected).then_some(Arrival::Disconnected);
+            }
+        };
+
+        let mut worst = None;
+        for watch in &mut self.arrivals {
+            if phase != TurnPhase::Returning {
+                watch.postpone();
+            }
+            worst = worst.max(watch.observe(&report.items.services, &self.services).await);
+        }
+        worst
     }
 
     /// Checks immediately whether the cluster is available, instead of waiting for the periodic

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::apply::Attempt;
 use crate::agent::hook::command::{self, CommandSpec, Outcome};
+use crate::agent::hook::reconcile::loading;
 use crate::agent::hook::shutdown::Stage;
 
 /// The interval at which a turn's state machine is polled.
@@ -41,7 +42,28 @@ impl TurnProcess {
         }
     }
 
+    /// Starts the hook's command, which ends once the new files are loaded.
+    pub(crate) fn start_command(attempt: &Attempt) -> Self {
+        Self::spawn(&attempt.plan.spec, |spec, stage| {
+            loading::run_command(
+                Arc::clone(&attempt.plan),
+                spec,
+                attempt.begin_input(),
+                stage,
+            )
+        })
+    }
+
     pub(crate) fn start(attempt: &Attempt, spec: &CommandSpec) -> Self {
+        Self::spawn(spec, |spec, stage| {
+            command::run(spec, attempt.begin_input(), stage)
+        })
+    }
+
+    fn spawn<F: Future<Output = Outcome> + 'static>(
+        spec: &CommandSpec,
+        run: impl FnOnce(Arc<CommandSpec>, watch::Receiver<Stage>) -> F,
+    ) -> Self {
         let mut process = Self::idle();
         process.limit = spec.timeout.unwrap_or_default();
 
@@ -49,11 +71,9 @@ impl TurnProcess {
             timeout: None,
             ..spec.clone()
         });
-        process.task.spawn_local(command::run(
-            unlimited,
-            attempt.begin_input(),
-            process.stage.subscribe(),
-        ));
+        process
+            .task
+            .spawn_local(run(unlimited, process.stage.subscribe()));
         process
     }
 

@@ -11,5 +11,5 @@ pub(crate) mod empty_source;
 pub(crate) mod latest;
 pub(crate) mod prepare;
 pub(crate) mod render;
-pub(crate) mod secrecy;
 pub(crate) mod resolver;
+pub(crate) mod secrecy;

@@ -222,6 +222,7 @@ impl World {
         });
         Observation {
             is_daemon_down: false,
+            arrival: None,
             is_cluster_down: !is_connected && release == Release::Current,
             has_newer_files: has_other_value
                 && is_connected

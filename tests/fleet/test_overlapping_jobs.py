@@ -3,9 +3,10 @@
 import json
 
 import pytest
+from fixture.hook_group import HOOKS, HookGroup
 from fixture.keys_file import PREFIX
 from fixture.pipeline import BALANCER, FIRST, Job, Pipeline
-from fixture.processes import wait_for
+from fixture.processes import TIMEOUT, wait_for
 
 WARNING = "an automatic undo may be impossible"
 
@@ -119,3 +120,21 @@ def test_a_value_that_is_replaced_during_the_wait_fails_the_job_unless_its_succe
         ci.ctl("apply", write_prefix(ci, BALANCER, FIRST | {"value": successor}), "--wait", status=status)
         gate.unlink()
         job.finish(status)
+
+
+def test_an_edit_of_a_hook_and_a_change_of_its_keys_wait_for_each_other(programs, processes):
+    group = HookGroup(programs, processes, "v2")
+    group.change(group.to_hook())
+    [gate] = group.flag("hold-slow")
+    group.flag("fail-wrong")
+    group.ctl("apply", group.commit(group.to_hook("B", "slow")))
+
+    jobs = []
+    for name, prefix, keys in ("value", PREFIX, {"value": "2"}), ("edit", HOOKS, {"app.yaml": group.to_hook("C", "wrong")}):
+        jobs.append(processes.start(name, *group.etcdctl, "apply", write_prefix(group, prefix, keys), "--undo-on-failure"))
+        wait_for(lambda name=name: "waiting for change" in processes.read_log(name), f"the job for the {name} waits")
+    gate.unlink()
+
+    assert [job.wait(2 * TIMEOUT) for job in jobs] == [0, 5]
+    group.ctl("diff", group.commit(group.to_hook("B", "slow"), "2"))
+    assert group.hosts[0].read() == "B2"

@@ -318,7 +318,8 @@ impl Service {
         Ok(self.coordinate(&request).await?.response)
     }
 
-    /// Pauses or unpauses a rollout. The caller needs write access to the rollout's key.
+    /// Pauses or unpauses a rollout. The caller needs write access to the rollout's key, and only
+    /// root can end a pause of root.
     pub(crate) async fn set_pause(
         &self,
         caller: &Principal,
@@ -333,7 +334,11 @@ impl Service {
             return Err(RecordError::NoCoordinator);
         }
 
-        let request = FleetRequest::Pause { group, is_paused };
+        let request = FleetRequest::Pause {
+            group,
+            is_paused,
+            is_root: Some(may_read_drains(&store, caller)),
+        };
         Ok(self.coordinate(&request).await?.response)
     }
 

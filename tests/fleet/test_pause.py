@@ -62,3 +62,17 @@ def test_a_pause_needs_the_right_to_write_is_recorded_and_clears_no_halt(program
 
     assert "halted" in ci.ctl("rollout", "wait", PREFIX, status=5)
     assert host.count("begins", "bad") == 1
+
+
+def test_only_root_ends_a_pause_that_root_has_begun_or_joined(programs, processes):
+    ci = Pipeline(programs, processes)
+    ci.add_host("w1")
+
+    for callers in (ci.member, ci), (ci, ci.member):
+        for caller in callers:
+            caller.ctl("rollout", "pause", PREFIX)
+        assert "only root" in ci.ctl("rollout", "unpause", PREFIX, status=4)
+        assert ci.read_rollout().get("pausedAt")
+
+        ci.member.ctl("rollout", "unpause", PREFIX)
+        assert not ci.read_rollout().get("pausedAt")

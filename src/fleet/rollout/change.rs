@@ -44,6 +44,8 @@ pub(crate) enum FleetRequest {
     Pause {
         group: Group,
         is_paused: bool,
+        /// Whether the caller is root. `None` if a member of release 0.4.0 has received the request.
+        is_root: Option<bool>,
     },
 }
 
@@ -181,6 +183,8 @@ pub(crate) enum Refusal {
         "{0} is not waiting for a turn or a reboot, so there is nothing to override: see etcdctl rollout status"
     )]
     NotWaiting(String),
+    #[error("permission denied: root has paused this rollout, so only root can end the pause")]
+    PausedByRoot,
 }
 
 pub(super) fn check_step(group: &Group, host: &str, request: &Request) -> Result<(), Refusal> {

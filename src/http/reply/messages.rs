@@ -154,7 +154,8 @@ pub(in crate::http) fn refused_record(error: &RecordError) -> Reply {
             | R::Unknown
             | R::Copied(_)
             | R::Unproven(_)
-            | R::NotWaiting(_),
+            | R::NotWaiting(_)
+            | R::PausedByRoot,
         ) => StatusCode::CONFLICT,
     };
     message(status, error)

@@ -78,7 +78,9 @@ impl Store {
                 };
                 Some(AdminAction::new("rollout override", &subject))
             }
-            FleetRequest::Pause { group, is_paused } => {
+            FleetRequest::Pause {
+                group, is_paused, ..
+            } => {
                 let action = if *is_paused {
                     "rollout pause"
                 } else {

@@ -236,8 +236,18 @@ fn carry_out(
         FleetRequest::Override { host, group } => {
             operator::override_wait(state, evidence, host, group.as_ref())
         }
-        FleetRequest::Pause { group, is_paused } => {
-            pauses::set_pause(state, group, *is_paused, evidence.observed.unix_time)?;
+        FleetRequest::Pause {
+            group,
+            is_paused,
+            is_root,
+        } => {
+            pauses::set_pause(
+                state,
+                group,
+                *is_paused,
+                *is_root,
+                evidence.observed.unix_time,
+            )?;
             Ok(Answer::accepted())
         }
     }

@@ -8,19 +8,31 @@ use crate::fleet::rollout::state::{FleetState, Participant, Pause, PausedUndo, R
 use crate::fleet::rollout::{Group, Refusal};
 
 /// Pauses or unpauses a rollout. A halted rollout stays halted.
+///
+/// If root pauses a rollout that a role has paused, the pause becomes root's.
 pub(super) fn set_pause(
     state: &mut FleetState,
     group: &Group,
     is_paused: bool,
+    is_root: Option<bool>,
     time: u64,
 ) -> Result<(), Refusal> {
     let rollout = state.rollouts.get_mut(group).ok_or(Refusal::Unknown)?;
 
-    if !is_paused {
-        rollout.pause = None;
-    } else if rollout.pause.is_none() {
-        rollout.pause = Some(Pause { time, undo: None });
+    if is_paused {
+        let pause = rollout.pause.get_or_insert(Pause {
+            time,
+            undo: None,
+            is_of_root: false,
+        });
+        pause.is_of_root |= is_root == Some(true);
+        return Ok(());
     }
+
+    if is_root == Some(false) && rollout.pause.is_some_and(|pause| pause.is_of_root) {
+        return Err(Refusal::PausedByRoot);
+    }
+    rollout.pause = None;
     Ok(())
 }
 
@@ -84,10 +96,11 @@ pub(super) fn note_change(state: &mut FleetState, history: &dyn ChangeHistory, c
 /// apply the unlisted write too.
 pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn ChangeHistory) {
     for (group, rollout) in &state.rollouts.clone() {
-        let Some(Pause {
-            time,
-            undo: Some(undo),
-        }) = rollout.pause
+        let Some(
+            pause @ Pause {
+                undo: Some(undo), ..
+            },
+        ) = rollout.pause
         else {
             continue;
         };
@@ -103,7 +116,10 @@ pub(super) fn note_untracked_changes(state: &mut FleetState, history: &dyn Chang
                 || has_unrecorded_change(state, history, scope, undo.applied_after, u64::MAX)
         });
         if has_unlisted_write {
-            state.rollouts[group].pause = Some(Pause { time, undo: None });
+            state.rollouts[group].pause = Some(Pause {
+                undo: None,
+                ..pause
+            });
         }
     }
 }

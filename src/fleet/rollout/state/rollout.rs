@@ -82,6 +82,9 @@ pub(crate) struct Pause {
     /// The undo that hosts may apply despite the pause. Set only while that undo is the latest
     /// change to the rollout's keys.
     pub(crate) undo: Option<PausedUndo>,
+    /// Whether root has requested the pause, so that no other user may end it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_of_root: bool,
 }
 
 /// An undo of a key change, which hosts may apply even though the rollout is paused.

@@ -126,6 +126,7 @@ fn a_pause_lets_the_running_turn_finish_and_grants_no_other() {
     let pause = |is_paused| FleetRequest::Pause {
         group: group("app"),
         is_paused,
+        is_root: Some(true),
     };
     let mut site = Site::new(6, "a b");
     let change = site.write("port", 2);

@@ -168,7 +168,14 @@ impl World {
 
     pub(super) fn set_pause(&mut self, deployment: usize, is_paused: bool) {
         let group = self.deployments[deployment].group.clone();
-        self.send(FleetRequest::Pause { group, is_paused }, Sender::Nobody);
+        self.send(
+            FleetRequest::Pause {
+                group,
+                is_paused,
+                is_root: Some(true),
+            },
+            Sender::Nobody,
+        );
     }
 
     /// Shows a new version of the keys to the hooks.

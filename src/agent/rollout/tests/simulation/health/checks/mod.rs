@@ -118,7 +118,9 @@ impl World {
 
         match &message.request {
             FleetRequest::Change(change) => self.check_change(change, message.sender, response),
-            FleetRequest::Pause { group, is_paused } => self.note_pause(group, *is_paused),
+            FleetRequest::Pause {
+                group, is_paused, ..
+            } => self.note_pause(group, *is_paused),
             FleetRequest::ForcedDrain { host, .. } => self.note_drain(self.find_host(host)),
             FleetRequest::Override { host, group } => {
                 self.note_override(self.find_host(host), group.as_ref())

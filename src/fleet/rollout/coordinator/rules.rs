@@ -1,4 +1,4 @@
-//! The nine safety rules of `docs/rollouts.md`. The simulation tests disable one rule at a time, to
+//! The safety rules of `docs/rollouts.md`. The simulation tests disable one rule at a time, to
 //! prove that the tests can detect a violation of each rule.
 
 /// A rollout safety rule. Code that enforces a rule calls [`Rule::applies`], so searching for the variant finds that code.
@@ -28,6 +28,8 @@ pub(crate) enum Rule {
     /// Rule 9: one faulty host cannot keep the other hosts from returning to values that worked
     /// before.
     Recovery,
+    /// The rule for outcomes: a host's older result never overrides its newer one.
+    NewerResult,
 }
 
 impl Rule {

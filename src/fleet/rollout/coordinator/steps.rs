@@ -161,6 +161,7 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         source_keys: facts.source_keys.clone(),
         services: facts.affected.clone(),
         is_new: is_new || facts.has_never_passed,
+        is_edited: facts.is_edited,
     };
     rollout.note_version(step.host, &hook, view);
 

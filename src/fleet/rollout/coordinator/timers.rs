@@ -60,6 +60,8 @@ pub(super) enum Timer {
     /// The key change with this ID is making no progress. It is waiting only for hosts that have
     /// stopped reporting, or for services that are not known to be healthy.
     Stalled(u64),
+    /// A host has failed with the key change that has this ID, but its report predates that attempt.
+    LateReport(u64),
 }
 
 /// The coordinator's running timers, each of which measures how long a condition has held.

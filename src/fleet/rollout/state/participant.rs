@@ -106,6 +106,9 @@ pub(crate) struct HookSettings {
     pub(crate) services: Option<Vec<String>>,
     /// Whether the hook has never succeeded on this host.
     pub(crate) is_new: bool,
+    /// Whether the hook has an untried local edit, or `None` if the step does not say.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) is_edited: Option<bool>,
 }
 
 /// The state of a host in a rollout.

@@ -8,6 +8,7 @@ pub(crate) mod key_log;
 mod outcomes;
 mod queue;
 mod repetition;
+mod results;
 mod roles;
 mod site;
 mod table;

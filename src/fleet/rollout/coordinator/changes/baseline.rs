@@ -62,7 +62,7 @@ fn find_succeeded<'a>(
         let hook = fleet.find(group, host);
         let has_missed_rollout = hook.is_unheard()
             && rollout.known_good.first().is_some_and(|good| {
-                participant.applied_index < Some(good.index) && !participant.has_passed_with(good)
+                hook.applied_index() < good.index && !participant.has_passed_with(good)
             });
 
         // Skip a hook that cannot run. While a change is in progress, wait for the hook instead: it

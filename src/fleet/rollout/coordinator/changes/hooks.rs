@@ -1,16 +1,17 @@
 //! The state hooks of the fleet, and how far each has got in applying a change.
 //!
-//! For a hook in a rollout, the progress comes from the rollout's replicated `Participant` record.
-//! For other hooks, it comes from the host's report.
+//! A hook's result comes from [`KnownHook::result`]. For a hook in a rollout, the replicated
+//! `Participant` record adds the state of its turn and its services.
 
 use std::collections::BTreeSet;
 
+use super::results::{HostResult, merge};
 use crate::fleet::hook_source::{HookSource, RejectedHook, Rejection, SOURCE_NAME};
 use crate::fleet::rollout::coordinator::hook_reports::{HookReports, ReportedHook, ReportedHooks};
 use crate::fleet::rollout::coordinator::listing::find_service_fault;
 use crate::fleet::rollout::progress::INCOMPLETE_REPORT_ADVICE;
 use crate::fleet::rollout::state::{
-    Availability, ChangeRecord, FleetState, Health, Participant, ParticipantState, Rollout,
+    Availability, ChangeRecord, FleetState, Halt, Health, Participant, ParticipantState, Rollout,
 };
 use crate::fleet::rollout::{
     Cause, Group, HookProgress, HookResult, HookStage, KeyScope, Obstacle, Phase, View,
@@ -157,17 +158,44 @@ impl<'a> KnownHook<'a> {
             .filter(|source| source.api == self.group.api)
     }
 
-    pub(super) fn progress(&self) -> Option<&'a HookProgress> {
+    /// Returns the hook's newest result, from its steps and its host's report.
+    pub(super) fn result(&self) -> HostResult<'a> {
+        let steps = self.registered.map(|(_, participant)| participant);
+        merge(steps, self.progress(), self.fleet.state.revision)
+    }
+
+    /// Returns the index of the keys that a hook outside any rollout last gave up applying.
+    pub(super) fn abandoned_index(&self) -> Option<u64> {
+        self.progress()?.abandoned
+    }
+
+    /// Returns whether the attempt that caused `halt` included an untried local edit.
+    pub(super) fn was_edited_at(&self, halt: &Halt) -> bool {
+        let is_reported = || self.progress().is_some_and(|progress| progress.is_edited);
+        halt.hook.is_edited.unwrap_or_else(is_reported)
+    }
+
+    /// Returns whether [`Self::was_edited_at`] depends on a report that has yet to arrive. A host on
+    /// release 0.4.0 mentions its edits only in reports.
+    pub(super) fn awaits_report_of(&self, halt: &Halt) -> bool {
+        let is_behind = self.progress().is_some_and(|progress| {
+            let failed = progress.failure.as_ref().map_or(0, |failure| failure.index);
+            progress.applied.max(failed) < halt.view.index
+        });
+        halt.hook.is_edited.is_none() && is_behind && !self.is_silent()
+    }
+
+    /// Returns the hook's entry in its host's report, which can be older than its steps.
+    fn progress(&self) -> Option<&'a HookProgress> {
         self.reported.map(|reported| &reported.progress)
     }
 
     /// Returns the index of the last version of the keys that the hook applied, or 0 if there is
     /// none.
     pub(crate) fn applied_index(&self) -> u64 {
-        match (self.registered, self.progress()) {
-            (Some((_, participant)), _) => participant.applied_index.unwrap_or(0),
-            (None, Some(progress)) => progress.applied,
-            (None, None) => self.loading_source().map_or(0, |source| source.index),
+        match self.loading_source() {
+            Some(source) => source.index,
+            None => self.result().applied,
         }
     }
 
@@ -199,16 +227,14 @@ impl<'a> KnownHook<'a> {
     pub(crate) fn rate_present(&self, since: u64) -> HookResult {
         // Report a current failure even if the hook has applied the last recorded change. An edit
         // of the hook file, or an unrecorded key change, may have broken the hook since then.
-        let is_faulty = self
-            .progress()
-            .is_some_and(|progress| progress.failure.is_some() || progress.inability.is_some());
-        let result = self.rate(since);
+        let result = self.result();
+        let is_faulty = result.failure.is_some() || result.inability.is_some();
+        let rating = self.rate(since);
 
-        match self.progress() {
-            Some(progress) if is_faulty && result.stage == HookStage::Applied => {
-                self.rate_attempts(progress, since)
-            }
-            Some(_) | None => result,
+        if is_faulty && rating.stage == HookStage::Applied {
+            self.rate_attempts(&result, since)
+        } else {
+            rating
         }
     }
 
@@ -219,27 +245,28 @@ impl<'a> KnownHook<'a> {
         if let Some(source) = self.loading_source() {
             return self.rate_load(source, since);
         }
-        let Some(progress) = self.progress() else {
+        if self.reported.is_none() {
             if report.has_omissions && !report.is_silent {
                 let reason = format!("its host's report is incomplete; {INCOMPLETE_REPORT_ADVICE}");
                 return self.because(HookStage::Unable, &reason);
             }
             return self.at(HookStage::Removed);
-        };
+        }
+        let result = self.result();
 
         // Do not count the change as applied if the hook's current failure began before the change.
         //
-        // `progress.applied` can be up to date even though the hook is failing. For example, an
+        // `result.applied` can be up to date even though the hook is failing. For example, an
         // edited `verify` command can fail on keys that were already applied.
-        let was_failing = progress
+        let was_failing = result
             .failure
             .as_ref()
             .is_some_and(|failure| failure.first_index <= since);
-        if progress.applied > since && !was_failing {
+        if result.applied > since && !was_failing {
             self.at(HookStage::Applied)
         } else if !report.is_silent {
-            self.rate_attempts(progress, since)
-        } else if progress.attempt > Some(since) {
+            self.rate_attempts(&result, since)
+        } else if result.attempt > Some(since) {
             self.because(
                 HookStage::Unable,
                 "its host fell silent while it was applying the change",
@@ -271,28 +298,28 @@ impl<'a> KnownHook<'a> {
         }
     }
 
-    /// Determines a hook's stage in applying a change, from the attempts that its host has
-    /// reported. `since` is the store index just before the change.
-    fn rate_attempts(&self, progress: &HookProgress, since: u64) -> HookResult {
-        if let Some(reason) = &progress.inability {
+    /// Determines a hook's stage in applying a change, from its newest result. `since` is the
+    /// store index just before the change.
+    fn rate_attempts(&self, result: &HostResult<'_>, since: u64) -> HookResult {
+        if let Some(reason) = result.inability {
             return self.because(HookStage::Unable, reason);
         }
 
-        match &progress.failure {
+        match &result.failure {
             Some(failure) if failure.is_rolling_back => {
                 self.because(HookStage::RollingBack, &failure.reason)
             }
-            Some(failure) if failure.index > since && progress.attempt <= Some(failure.index) => {
+            Some(failure) if failure.index > since && result.attempt <= Some(failure.index) => {
                 self.because(HookStage::Failed, &failure.reason)
             }
-            _ if progress.attempt.is_some() => self.at(HookStage::Changing),
+            _ if result.attempt.is_some() => self.at(HookStage::Changing),
             Some(_) | None => self.at(HookStage::Waiting),
         }
     }
 
     fn rate_steps(&self, rollout: &Rollout, participant: &Participant, since: u64) -> HookResult {
         let state = self.fleet.state;
-        let has_applied = participant.applied_index > Some(since);
+        let has_applied = self.applied_index() > since;
         let fault = find_service_fault(state, self.host, participant);
 
         // Look for signs that the change does not work on this host: the rollout has skipped the
@@ -455,7 +482,7 @@ impl<'a> KnownHook<'a> {
         } else if participant.has_turn() {
             None
         } else {
-            self.progress()?.inability.as_deref()
+            self.result().inability
         }
     }
 

@@ -4,6 +4,7 @@
 //! - `intake` reads new changes from the history, and records which hooks watch their keys.
 //! - `sources` handles changes that modify hook definitions.
 //! - `unreported` handles the hooks that did not fit into a host's report.
+//! - `results` merges each hook's steps and reports.
 //! - `hooks` determines each hook's progress.
 //! - `trials` remembers each hook's earlier attempts.
 //! - `baseline` tracks the last version of the keys that succeeded on all hosts.
@@ -15,6 +16,7 @@ mod baseline;
 mod hooks;
 mod intake;
 mod open;
+mod results;
 mod sources;
 mod suspects;
 mod trials;

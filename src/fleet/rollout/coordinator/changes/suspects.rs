@@ -65,7 +65,7 @@ impl<'a> Incident<'a> {
             is_unproven || participant.is_edit(&halt.view)
         });
         let has_local_edit = hook.hook_key().is_none() && (halt.is_of_file || has_edited_file);
-        let has_edited_template = hook.progress().is_some_and(|progress| progress.is_edited);
+        let has_edited_template = hook.was_edited_at(halt);
 
         // Find the store index of the rollout's last success.
         let baseline = if rollout.succeeded_index() == 0 {
@@ -111,7 +111,8 @@ impl<'a> Incident<'a> {
     pub(super) fn of_report(hook: KnownHook<'a>) -> Option<Self> {
         let reported = hook.reported?;
         let progress = &reported.progress;
-        let failure = progress.failure.as_ref()?;
+        let result = hook.result();
+        let failure = result.failure?;
         if progress.has_rollout {
             return None;
         }
@@ -119,12 +120,12 @@ impl<'a> Incident<'a> {
         Some(Self {
             hook,
             index: failure.index,
-            baseline: progress.applied,
-            reason: failure.reason.clone(),
+            baseline: result.applied,
+            reason: failure.reason,
             is_trusted: reported.is_trusted,
             scope: hook.add_hook_key(progress.scope.clone()),
             is_edited: progress.is_edited,
-            is_new: progress.applied == 0,
+            is_new: result.applied == 0,
         })
     }
 

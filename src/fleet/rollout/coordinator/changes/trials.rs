@@ -38,33 +38,30 @@ pub(super) fn observe(change: &mut ChangeRecord, fleet: FleetHooks<'_>) {
 fn find_earlier_failure(hook: &KnownHook<'_>, since: u64) -> Option<u64> {
     let mut indices = Vec::new();
 
-    if let Some(failure) = hook
-        .progress()
-        .and_then(|progress| progress.failure.as_ref())
-    {
+    if let Some(failure) = hook.result().failure {
         indices.extend([failure.first_index, failure.index]);
     }
-    if let Some((rollout, participant)) = hook.registered {
+    if let Some((rollout, _)) = hook.registered {
         indices.extend(rollout.active_halt().map(|halt| halt.view.index));
-        indices.extend(participant.state.failure().map(|_| participant.view.index));
     }
     indices.into_iter().filter(|index| *index <= since).max()
 }
 
 /// Returns whether the hook has succeeded since it failed to apply the keys at `failed_index`.
 fn has_recovered(hook: &KnownHook<'_>, failed_index: u64) -> bool {
+    let result = hook.result();
+
     if let Some((rollout, participant)) = hook.registered {
-        return participant.state == ParticipantState::Applied
-            && rollout.succeeded_index() >= failed_index;
+        // A success with later keys counts even if the host has gone on to the next change.
+        let has_passed =
+            result.applied > failed_index || participant.state == ParticipantState::Applied;
+        return has_passed && rollout.succeeded_index() >= failed_index;
     }
 
-    hook.progress().is_some_and(|progress| {
-        let fails_anew = progress
-            .failure
-            .as_ref()
-            .is_none_or(|failure| failure.first_index > progress.applied);
-        progress.applied > failed_index && fails_anew
-    })
+    let fails_anew = result
+        .failure
+        .is_none_or(|failure| failure.first_index > result.applied);
+    result.applied > failed_index && fails_anew
 }
 
 fn advance_trial(change: &ChangeRecord, covered: &CoveredHooks, fleet: FleetHooks<'_>) -> Trial {
@@ -83,19 +80,16 @@ fn advance_trial(change: &ChangeRecord, covered: &CoveredHooks, fleet: FleetHook
         Trial::Running { host } => follow_turn(change, &fleet.find(&covered.group, host)),
 
         Trial::Untried | Trial::Abandoned => {
-            let reports = || {
-                hooks()
-                    .filter(|hook| hook.registered.is_none())
-                    .filter_map(|hook| hook.progress())
-            };
+            let without_rollout =
+                || hooks().filter(|hook| hook.registered.is_none() && hook.reported.is_some());
             let mut turns = hooks().map(|hook| follow_turn(change, &hook));
 
             if let Some(running) = turns.find(|trial| matches!(trial, Trial::Running { .. })) {
                 running
-            } else if reports().any(|progress| change.has_values_at(progress.applied)) {
+            } else if without_rollout().any(|hook| change.has_values_at(hook.applied_index())) {
                 Trial::Passed
-            } else if reports()
-                .filter_map(|progress| progress.abandoned)
+            } else if without_rollout()
+                .filter_map(|hook| hook.abandoned_index())
                 .any(|index| change.has_values_at(index))
             {
                 Trial::Abandoned

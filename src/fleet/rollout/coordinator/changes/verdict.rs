@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::hooks::FleetHooks;
 use super::suspects::Incident;
 use crate::fleet::rollout::coordinator::history::UndoObjection;
-use crate::fleet::rollout::coordinator::observations::Evidence;
+use crate::fleet::rollout::coordinator::observations::{Evidence, SILENCE};
 use crate::fleet::rollout::coordinator::timers::{Timer, Timers};
 use crate::fleet::rollout::state::{ChangeRecord, CoveredHooks, Trial};
 use crate::fleet::rollout::{
@@ -61,6 +61,10 @@ struct Finding<'a> {
 impl<'a> Judge<'a> {
     /// Returns the change's final outcome, or `None` while the change is still in progress.
     pub(super) fn decide(&self, timers: &mut Timers) -> Option<Verdict> {
+        if self.awaits_report() && timers.elapsed(Timer::LateReport(self.id)) < SILENCE {
+            return None;
+        }
+
         let findings = self.list_findings();
         let is_blamed = findings.iter().any(|finding| finding.excuse.is_none());
         let is_reverted = self
@@ -86,6 +90,19 @@ impl<'a> Judge<'a> {
         Some(Verdict {
             outcome,
             exceptions: results,
+        })
+    }
+
+    /// Returns whether the suspects of a halt since the change depend on a report that is late.
+    fn awaits_report(&self) -> bool {
+        self.change.covered.iter().any(|covered| {
+            let Some(rollout) = self.fleet.state.rollouts.get(&covered.group) else {
+                return false;
+            };
+            rollout.halts().any(|halt| {
+                let hook = self.fleet.find(&covered.group, &halt.host);
+                halt.view.index > self.change.since && hook.awaits_report_of(halt)
+            })
         })
     }
 

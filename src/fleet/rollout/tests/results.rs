@@ -1,0 +1,95 @@
+//! Outcomes and waits while a host's report is older or newer than its steps.
+
+use super::site::*;
+use crate::fleet::rollout::coordinator::{FleetHooks, ReportedHook};
+use crate::fleet::rollout::progress::HookFailure;
+
+impl Site {
+    fn report_progress(&mut self, progress: HookProgress) {
+        let hook = ReportedHook {
+            progress: HookProgress {
+                has_rollout: true,
+                ..progress
+            },
+            is_trusted: true,
+        };
+        let report = self.hook_reports.hosts.entry("a".to_owned()).or_default();
+        report.hooks.insert(group("app"), hook);
+        self.wait(1);
+    }
+
+    /// Returns what `rollout wait` shows for the keys at `index`.
+    fn present_stage(&self, index: u64) -> HookStage {
+        let fleet = FleetHooks::new(self.table.state(), &self.hook_reports);
+        fleet.find(&group("app"), "a").rate_present(index - 1).stage
+    }
+}
+
+fn failing(index: u64, seen: Option<u64>) -> HookProgress {
+    let failure = HookFailure {
+        first_index: index,
+        index,
+        seen,
+        ..HookFailure::default()
+    };
+    HookProgress {
+        applied: 1,
+        failure: Some(failure),
+        ..HookProgress::default()
+    }
+}
+
+#[test]
+fn a_reported_failure_does_not_outlast_a_later_success() {
+    // The report is numbered, comes from release 0.4.0, or has a number from before a restore.
+    for seen in [Some(2), None, Some(1000)] {
+        // The host passes with the same keys at a retry, or with corrected ones.
+        for passed in [2, 3] {
+            let mut site = Site::new(6, "a");
+            site.fail("a", 2, Phase::Rejected);
+            site.report_progress(failing(2, seen));
+            site.update("a", passed);
+            assert_eq!(site.present_stage(passed), HookStage::Applied);
+
+            let change = site.write("port", 4);
+            site.fail("a", 4, Phase::RolledBack);
+            site.report_progress(failing(4, seen));
+            assert_eq!(site.undone, [change], "{seen:?}, {passed}");
+        }
+    }
+}
+
+#[test]
+fn a_reported_failure_counts_if_it_follows_the_last_step() {
+    let mut site = Site::new(6, "a");
+    site.update("a", 2);
+    site.report_progress(failing(2, Some(site.revision())));
+    assert_eq!(site.present_stage(2), HookStage::Failed);
+}
+
+#[test]
+fn the_edits_of_the_failed_attempt_decide_the_undo() {
+    for is_edited in [false, true] {
+        for is_in_step in [false, true] {
+            let mut site = Site::new(6, "a");
+            site.report_progress(HookProgress {
+                applied: 1,
+                is_edited: !is_edited,
+                ..HookProgress::default()
+            });
+
+            site.facts.is_edited = is_in_step.then_some(is_edited);
+            let change = site.write("port", 2);
+            site.fail("a", 2, Phase::RolledBack);
+            if !is_in_step {
+                site.report_progress(HookProgress {
+                    is_edited,
+                    ..failing(2, None)
+                });
+            }
+
+            assert_eq!(site.outcome(change), "failed");
+            assert_eq!(site.undone.is_empty(), is_edited);
+        }
+    }
+}

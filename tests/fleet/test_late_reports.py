@@ -1,0 +1,53 @@
+"""A host's report can be older than its rollout steps, and must not override them. Needs root."""
+
+import contextlib
+
+import pytest
+from fixture.hooks import HookHost
+from fixture.keys_file import PREFIX
+from fixture.late_reports import LateReports
+from fixture.pipeline import Pipeline
+
+
+@pytest.fixture
+def ci(programs, processes):
+    return Pipeline(programs, processes)
+
+
+@contextlib.contextmanager
+def host_with_late_reports(ci, text):
+    """Yield a host, not yet started, whose reports stop at the first one that contains the text."""
+    fleet = ci.fleet
+    worker = fleet.start_worker("w1", fleet.make_token()).wait_until_served()
+    with LateReports(worker.socket, fleet.processes.folder / "relay", text) as relay:
+        yield HookHost(fleet.programs, fleet.processes, "w1", relay.url).configure(rollout={"at-once": 1})
+
+
+def test_the_report_of_an_undone_failure_does_not_excuse_the_next_change(ci):
+    with host_with_late_reports(ci, "firstIndex") as host:
+        ci.wait_for_report(host.start(), "up to date")
+
+        rollback = host.flag("hold-first")
+        first = ci.start_job(value="bad1")
+        ci.wait_for_report(host, "firstIndex")
+        rollback.unlink()
+        first.finish(5)
+
+        second = ci.start_job(value="bad2")
+        output = second.finish(5)
+        assert ci.list_undone() == [second.change, first.change], output
+        assert host.read() == ci.get() == "first"
+        ci.ctl("rollout", "wait", PREFIX)
+
+
+def test_the_report_of_an_edit_that_has_passed_adds_no_suspect(ci):
+    with host_with_late_reports(ci, "isEdited") as host:
+        first_run = host.flag("hold-first")
+        ci.wait_for_report(host.start(), "isEdited")
+        first_run.unlink()
+        ci.start_job(value="good").finish(0)
+
+        job = ci.start_job(value="bad")
+        output = job.finish(5)
+        assert ci.list_undone() == [job.change], output
+        assert host.read() == ci.get() == "good"

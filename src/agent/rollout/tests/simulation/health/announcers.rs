@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::config::Service;
 use super::hosts::Release;
 use super::{Millis, Random, SECOND, World};
 use crate::fleet::rollout::coordinator::rules::Rule;
@@ -16,6 +17,8 @@ pub(super) const STOP_LIMIT: Millis = 20 * SECOND;
 pub(super) struct Announcer {
     /// Whether systemd stops it before its service, as it does with `etcd-announce@`.
     pub(super) is_bound: bool,
+    /// Whether it has `--redundant`, which is false for the database.
+    pub(super) declares_redundancy: bool,
     pub(super) ttl: Millis,
     pub(super) check_interval: Millis,
     pub(super) check_failures: u64,
@@ -60,6 +63,7 @@ impl Announcer {
     pub(super) fn draw(random: &mut Random) -> Self {
         Self {
             is_bound: random.permille(700),
+            declares_redundancy: random.permille(400),
             ttl: *random.pick(&[9, 30]) * SECOND,
             check_interval: (1 + random.below(3)) * SECOND,
             check_failures: *random.pick(&[1, 1, 2]),
@@ -191,6 +195,8 @@ impl World {
             state,
             check_period: is_current
                 .then(|| Duration::from_millis(2 * instance.announcer.check_interval)),
+            declared_redundant: (is_current && instance.announcer.declares_redundancy)
+                .then_some(instance.service != Service::Database),
             ..ObservedService::default()
         }
     }

@@ -34,13 +34,16 @@ const SITUATIONS: &[&str] = &[
     "lost request",
     "lost response",
     "new host during a halt",
+    "no undo: earlier failure",
     "no undo: hook file",
     "no undo: manual write",
+    "no undo: not to blame",
     "no undo: overlapping apply",
     "no undo: untracked key",
     "postponed turn",
     "primary moves",
     "raise during a turn",
+    "reordered report",
     "rollback past passed files",
     "slow commit",
     "success without a host",
@@ -50,6 +53,7 @@ const SITUATIONS: &[&str] = &[
     "superseded: reverted",
     "turn of an older agent",
     "undo of a bad change",
+    "value that changes no file",
     "wait: canary",
     "wait: failing follower",
     "wait: halt",
@@ -128,6 +132,7 @@ fn the_removal_of_each_rule_breaks_its_promise() {
         (Rule::WithdrawFirst, Promise::LosesNoRequest),
         (Rule::WaitingIsNotFailing, Promise::PassesGoodChange),
         (Rule::Recovery, Promise::Finishes),
+        (Rule::NewerResult, Promise::RefusesUndoTruly),
     ] {
         REMOVED.set(Some(rule));
         let is_noticed = is_broken(Rules::Current, promise);

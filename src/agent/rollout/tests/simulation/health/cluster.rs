@@ -92,7 +92,14 @@ impl World {
             .any(|drain| drain.cause == cause)
     }
 
-    pub(super) fn send_change(&mut self, change: Change, sender: Sender) {
+    pub(super) fn send_change(&mut self, mut change: Change, sender: Sender) {
+        if let (Change::Step { request, .. }, Sender::Hook { hook, .. }) = (&mut change, sender)
+            && self.hosts[self.hooks[hook].host].reporter.is_unnumbered
+            && let Some(facts) = &mut request.hook
+        {
+            facts.is_edited = None;
+        }
+
         self.send(FleetRequest::Change(Box::new(change)), sender);
     }
 

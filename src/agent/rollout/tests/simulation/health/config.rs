@@ -25,6 +25,8 @@ pub(super) enum Effect {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Version {
     pub(super) number: u64,
+    /// The part of `number` that comes from a key which the template does not use.
+    pub(super) unused: u64,
     pub(super) effect: Effect,
     /// The value of each key. A file has none.
     pub(super) keys: [usize; KEYS_PER_HOOK],
@@ -55,6 +57,8 @@ pub(super) struct Deployment {
     pub(super) service: Option<Service>,
     /// Whether the hook has `services` on the hosts whose agents know that key.
     pub(super) names_services: bool,
+    /// The key that the hook watches, but that its template does not use.
+    pub(super) unused_key: Option<usize>,
     pub(super) at_once: u32,
     pub(super) has_verify: bool,
     pub(super) rolls_back: bool,
@@ -78,7 +82,17 @@ impl Effect {
     }
 }
 
+impl Version {
+    fn rendered(self) -> u64 {
+        self.number - self.unused
+    }
+}
+
 impl Config {
+    pub(super) fn renders_like(self, other: Self) -> bool {
+        self.value.rendered() == other.value.rendered() && self.file == other.file
+    }
+
     pub(super) fn effect(self) -> Effect {
         self.value.effect.max(self.file.effect)
     }
@@ -91,7 +105,7 @@ impl Config {
         View {
             index,
             state: self.value.number.to_string(),
-            content: format!("{}/{}", self.value.number, self.file.number),
+            content: format!("{}/{}", self.value.rendered(), self.file.number),
             gap: None,
         }
     }
@@ -118,6 +132,7 @@ impl Deployment {
             },
             service,
             names_services: random.permille(600),
+            unused_key: random.permille(300).then_some(1),
             at_once: *random.pick(&[1, 1, 2, 3]),
             // No announcer shows the failure of a replica, or of a hook without a service.
             has_verify: random.permille(700) || matches!(service, None | Some(Service::Database)),

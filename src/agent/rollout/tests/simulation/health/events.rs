@@ -17,7 +17,8 @@ const EVENTS_PER_RUN: usize = 9;
 /// A kind of event, with its name.
 type Event = (&'static str, fn(&mut World, &Victim));
 
-pub(super) const CHANGES: [Event; 3] = [
+pub(super) const CHANGES: [Event; 4] = [
+    ("consecutive jobs", World::start_pipeline),
     ("good value", |world, victim| {
         world.write_new(victim.deployment, Quality::default())
     }),
@@ -163,6 +164,7 @@ impl World {
         }
 
         self.has_faults = false;
+        self.pipeline.clear();
         Ok(())
     }
 
@@ -250,6 +252,19 @@ impl World {
     fn write_mistake(&mut self, victim: &Victim) {
         let effect = self.deployments[victim.deployment].draw_mistake(&mut self.random);
         self.write_new(victim.deployment, effect.into());
+    }
+
+    fn start_pipeline(&mut self, victim: &Victim) {
+        self.pipeline.clear();
+        for _ in 0..3 {
+            let mistake = self.deployments[victim.deployment].draw_mistake(&mut self.random);
+            let quality = match self.random.below(6) {
+                0 => Quality::default(),
+                1 if victim.deployment == 0 => Quality::BREAKS_PLAIN_HOOKS,
+                _ => mistake.into(),
+            };
+            self.pipeline.push((victim.deployment, quality));
+        }
     }
 
     fn edit_randomly(&mut self, victim: &Victim) {

@@ -193,6 +193,7 @@ impl World {
 
     /// Tells the deployer which files the host has, and which it should have.
     pub(super) fn show_target(&mut self, id: usize) {
+        self.adopt_equal_files(id);
         self.describe_hook(id);
 
         let hook = &mut self.hooks[id];

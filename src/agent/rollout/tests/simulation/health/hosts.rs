@@ -1,11 +1,11 @@
 //! The hosts: their power, their connection to the cluster, their reports and their reboots.
 
-use std::collections::VecDeque;
 use std::ops::Range;
 
 use super::announcers::{Life, Stop};
 use super::cluster::Sender;
 use super::plain_hooks::PlainHook;
+use super::reports::Reporter;
 use super::services::Process;
 use super::{Millis, SECOND, World};
 use crate::fleet::rollout::coordinator::AnnouncerState;
@@ -40,9 +40,7 @@ pub(super) struct Host {
     /// Whether it was drained when it last reached the cluster.
     pub(super) knows_drain: bool,
     pub(super) reboot: Option<Reboot>,
-    pub(super) report_lag: Millis,
-    /// The reports on their way to the leader, each with the time of its arrival.
-    pub(super) reports: VecDeque<(Millis, Vec<AnnouncerState>, Vec<HookProgress>)>,
+    pub(super) reporter: Reporter,
     /// The progress in the last report that has arrived.
     pub(super) received_progress: Vec<HookProgress>,
 }
@@ -94,7 +92,7 @@ impl World {
 
     pub(super) fn power_off(&mut self, host: usize, until: Millis) {
         self.hosts[host].off_until = Some(until);
-        self.hosts[host].reports.clear();
+        self.hosts[host].reporter.disconnect();
         if self.hosts[host].reboot == Some(Reboot::Draining) {
             self.hosts[host].reboot = Some(Reboot::Booting);
         }
@@ -219,31 +217,5 @@ impl World {
             })
         };
         self.send_change(change, Sender::Reboot(host));
-    }
-
-    fn send_report(&mut self, host: usize) {
-        if self.hosts[host].release == Release::Oldest || !self.is_connected(host) {
-            self.hosts[host].reports.clear();
-            return;
-        }
-
-        let states = self.hosts[host]
-            .instances
-            .clone()
-            .map(|id| self.announcer_state(id))
-            .collect();
-        let progress = self.list_progress(host);
-        let sender = &mut self.hosts[host];
-        sender
-            .reports
-            .push_back((self.now + sender.report_lag, states, progress));
-
-        if let Some((_, states, progress)) = sender
-            .reports
-            .pop_front_if(|(arrival, ..)| *arrival <= self.now)
-        {
-            self.receive_report(host, &states);
-            self.receive_progress(host, progress);
-        }
     }
 }

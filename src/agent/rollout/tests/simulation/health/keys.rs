@@ -2,7 +2,7 @@
 //!
 //! No client follows its change, so every outcome and every automatic undo is that of a job which has been killed.
 
-use super::config::{Effect, Version};
+use super::config::{Config, Effect, Version};
 use super::{Defect, SECOND, World};
 use crate::fleet::rollout::coordinator::KeyChange;
 use crate::fleet::rollout::tests::key_log::KeyLog;
@@ -33,6 +33,8 @@ pub(super) enum Command {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Write {
     pub(super) id: u64,
+    /// The first index that has its value.
+    pub(super) index: u64,
     pub(super) deployment: usize,
     pub(super) key: usize,
     pub(super) before: usize,
@@ -66,7 +68,11 @@ impl From<Effect> for Quality {
 impl World {
     /// Writes a new value to any key, with any command.
     pub(super) fn write_new(&mut self, deployment: usize, quality: Quality) {
-        let key = *self.random.pick(&[0, 0, 0, 0, 1, 1, UNTRACKED_KEY]);
+        let mut key = *self.random.pick(&[0, 0, 0, 0, 1, 1, UNTRACKED_KEY]);
+        if quality.effect != Effect::Good && self.deployments[deployment].unused_key == Some(key) {
+            key = 0;
+        }
+
         let command = *self.random.pick(&[
             Command::ApplyWithUndo,
             Command::ApplyWithUndo,
@@ -121,6 +127,7 @@ impl World {
 
             let write = Write {
                 id,
+                index: since + 1,
                 deployment,
                 key,
                 before,
@@ -139,7 +146,7 @@ impl World {
 
         let mut keys = self.deployments[deployment].config.value.keys;
         keys[key] = value;
-        self.publish(deployment, self.to_version(keys));
+        self.publish(deployment, self.to_version(deployment, keys));
     }
 
     /// Undoes a change. Returns false if its key has changed since.
@@ -176,6 +183,38 @@ impl World {
         }
     }
 
+    /// Starts the next job of a pipeline as soon as all changes, including any undo, have an outcome.
+    pub(super) fn advance_pipeline(&mut self) {
+        if self.pipeline.is_empty() || !self.has_quorum() || self.find_open_change().is_some() {
+            return;
+        }
+
+        if let Some((deployment, quality)) = self.pipeline.pop() {
+            let value = self.create_value(quality);
+            self.write_key(deployment, 0, value, Command::ApplyWithUndo);
+        }
+    }
+
+    /// Counts the wanted values as applied if they render the files that have passed on the host.
+    pub(super) fn adopt_equal_files(&mut self, id: usize) {
+        let hook = &mut self.hooks[id];
+        let wanted = hook.wanted;
+        let is_equal = |files: Config| files != wanted && files.renders_like(wanted);
+        if hook.is_command_pending || !hook.files.is_some_and(is_equal) {
+            return;
+        }
+
+        hook.files = Some(wanted);
+        hook.good = Some(wanted);
+        if let Some(instance) = hook.instance
+            && is_equal(self.instances[instance].config)
+        {
+            self.instances[instance].config = wanted;
+        }
+        self.note_pass(id, wanted);
+        self.count("value that changes no file");
+    }
+
     pub(super) fn write_first_values(&mut self, deployment: usize) {
         for key in 0..KEYS_PER_HOOK {
             self.write_key(deployment, key, 0, Command::Apply);
@@ -190,13 +229,13 @@ impl World {
             .unwrap_or(0)
     }
 
-    fn to_version(&self, keys: [usize; KEYS_PER_HOOK]) -> Version {
+    fn to_version(&self, deployment: usize, keys: [usize; KEYS_PER_HOOK]) -> Version {
+        // Give each key two decimal digits, so that a trace shows all values.
+        let to_digits = |key: usize| keys[key] as u64 * [1, 100, 10_000][key];
+
         Version {
-            // Give each key two decimal digits, so that a trace shows all values.
-            number: keys
-                .iter()
-                .rev()
-                .fold(0, |number, value| number * 100 + *value as u64),
+            number: (0..KEYS_PER_HOOK).map(to_digits).sum(),
+            unused: self.deployments[deployment].unused_key.map_or(0, to_digits),
             effect: keys
                 .iter()
                 .map(|value| self.qualities[*value].effect)

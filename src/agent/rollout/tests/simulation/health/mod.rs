@@ -20,6 +20,7 @@ mod hosts;
 mod keys;
 mod plain_hooks;
 mod progress;
+mod reports;
 mod services;
 mod trace;
 mod trials;
@@ -38,6 +39,7 @@ use self::hooks::Hook;
 use self::hosts::{Host, Release};
 use self::keys::{Keys, Quality};
 use self::plain_hooks::PlainHook;
+use self::reports::Reporter;
 use self::services::{Instance, Process};
 use super::random::Random;
 use super::replica::Replica;
@@ -86,6 +88,8 @@ struct World {
     keys: Keys,
     /// The quality of each value that a key has had. A value is a position in this list.
     qualities: Vec<Quality>,
+    /// The jobs that wait for their predecessor, each with its deployment. The last one is next.
+    pipeline: Vec<(usize, Quality)>,
     hosts: Vec<Host>,
     hooks: Vec<Hook>,
     instances: Vec<Instance>,
@@ -134,6 +138,7 @@ impl World {
             deployments,
             keys: Keys::default(),
             qualities: vec![Quality::default()],
+            pipeline: Vec::new(),
             hosts: Vec::new(),
             hooks: Vec::new(),
             instances: Vec::new(),
@@ -215,7 +220,7 @@ impl World {
             hooks: first_hook..self.hooks.len(),
             plain_hook: has_plain_hook.then(PlainHook::default),
             off_until: Some(boot),
-            report_lag: *self.random.pick(&[0, 0, STEP, checks::REPORT_LAG]),
+            reporter: Reporter::draw(&mut self.random),
             ..Host::default()
         });
     }
@@ -238,7 +243,9 @@ impl World {
                 self.advance_host(host);
             }
             self.record_changes();
+            self.record_attempts();
             self.advance_cluster();
+            self.advance_pipeline();
             self.advance_balancer();
 
             if let Some(violation) = self.judge.violation.take() {

@@ -125,6 +125,7 @@ impl World {
             .deployer()
             .finish(trial, result, &HostFacts::default(), self.instant())
             .expect("a change");
+        self.note_plain_attempt(host, hook.index, hook.wanted, &outcome);
         self.trace(format_args!(
             "h{host}/plain tries {}: {outcome:?}",
             hook.wanted.number

@@ -22,7 +22,7 @@ pub(super) const SILENCE: Millis = 10 * SECOND;
 const STEP_DELAY: Millis = 8 * SECOND;
 
 /// The time in which an idle hook repeats its last step.
-const STEP_INTERVAL: Millis = 30 * SECOND + STEP_DELAY;
+pub(super) const STEP_INTERVAL: Millis = 30 * SECOND + STEP_DELAY;
 
 impl Judge {
     /// Returns whether the cluster must know that the fleet has run the first values. Cluster version 5 keeps no such list.
@@ -55,16 +55,19 @@ impl World {
     }
 
     /// Returns the time for which two instances must serve together before the cluster has to protect their service. That
-    /// is a check's interval and timeout, or 20 s with an older announcer.
+    /// is a check's interval and timeout, or 20 s with an older announcer. A declaration only has to arrive.
     pub(crate) fn redundancy_delay(&self) -> Millis {
+        let announcer = &self.instances[0].announcer;
         let check_period = if self
             .hosts
             .iter()
-            .all(|host| host.release == Release::Current)
+            .any(|host| host.release != Release::Current)
         {
-            2 * self.instances[0].announcer.check_interval
-        } else {
             20 * SECOND
+        } else if announcer.declares_redundancy {
+            0
+        } else {
+            2 * announcer.check_interval
         };
         check_period + 2 * REPORT_LAG + 2 * TICK_INTERVAL
     }

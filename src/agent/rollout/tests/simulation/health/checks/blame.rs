@@ -1,5 +1,6 @@
 //! The checks of each result of a turn, and of each halt, against the true quality of the change.
 
+use super::super::config::Config;
 use super::super::hosts::Release;
 use super::super::{STEP, World};
 use super::Promise;
@@ -36,6 +37,7 @@ impl World {
 
         if matches!(outcome, Outcome::Failed(_) | Outcome::Untouched(_)) {
             self.note_failed_files(hook, config);
+            self.note_failed_attempt(hook);
         }
 
         let has_passed = matches!(outcome, Outcome::Passed);
@@ -49,12 +51,15 @@ impl World {
             }
         }
         if has_passed {
-            self.judge.deployments[self.hooks[hook].deployment]
-                .passed
-                .insert(config);
-            if config.value == self.deployments[self.hooks[hook].deployment].config.value {
-                self.judge.lift_halt(self.hooks[hook].deployment);
-            }
+            self.note_pass(hook, config);
+        }
+    }
+
+    pub(crate) fn note_pass(&mut self, hook: usize, config: Config) {
+        let deployment = self.hooks[hook].deployment;
+        self.judge.deployments[deployment].passed.insert(config);
+        if config.value == self.deployments[deployment].config.value {
+            self.judge.lift_halt(deployment);
         }
     }
 

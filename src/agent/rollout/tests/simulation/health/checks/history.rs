@@ -77,7 +77,7 @@ pub(super) struct Grant {
 }
 
 impl Period {
-    fn record(&mut self, holds: bool, now: Millis) {
+    pub(super) fn record(&mut self, holds: bool, now: Millis) {
         if holds {
             if self.end + STEP < now {
                 self.start = now;
@@ -273,6 +273,7 @@ impl World {
     pub(crate) fn note_lost_records(&mut self, since: Millis) {
         self.judge.records_lost_at = self.now;
         self.judge.has_lost_first_values |= since == 0;
+        self.judge.forget_successes();
 
         for id in 0..self.instances.len() {
             if self.judge.instances[id]

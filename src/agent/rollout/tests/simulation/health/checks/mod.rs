@@ -2,15 +2,18 @@
 //! and outcomes that `etcdctl` shows. They call none of the rollout code.
 
 mod allowances;
+mod attempts;
 mod availability;
 mod blame;
 mod history;
 mod outcomes;
+mod refusals;
 mod spread;
 
 use std::collections::BTreeSet;
 
 pub(super) use self::allowances::{FINISH_LIMIT, REPORT_LAG};
+use self::attempts::Attempts;
 use self::history::{Grant, HostHistory, InstanceHistory, Period};
 pub(super) use self::outcomes::ChangeHistories;
 use super::cluster::{Message, Sender};
@@ -46,6 +49,8 @@ pub(super) enum Promise {
     UndoesOnlySuspects,
     /// In a healthy fleet, a lone bad change is undone exactly once, and a good one succeeds.
     UndoesLoneBadChange,
+    /// The reason for which an undo is refused is true.
+    RefusesUndoTruly,
     /// An outcome is final.
     KeepsOutcome,
     /// Every change gets an outcome once the faults stop.
@@ -69,6 +74,10 @@ pub(super) struct Judge {
     hosts: Vec<HostHistory>,
     /// The last turn of each hook.
     grants: Vec<Grant>,
+    /// The attempts of each hook with `rollout`.
+    attempts: Vec<Attempts>,
+    /// The attempts of each host's hook without `rollout`.
+    plain_attempts: Vec<Attempts>,
     deployments: Vec<DeploymentHistory>,
     /// The last time at which the balancer could not reload.
     balancer_failed_at: Millis,
@@ -87,6 +96,10 @@ struct DeploymentHistory {
     failed_on: Option<usize>,
     /// The host and the value of the halt that the status shows.
     shown_halt: Option<(String, String)>,
+    /// The last period in which all hosts ran the present files, and were healthy.
+    settled: Period,
+    /// The index of the keys in that period.
+    index: u64,
     resumed_at: Millis,
     is_paused: bool,
 }
@@ -97,6 +110,12 @@ impl Judge {
             instances: vec![InstanceHistory::default(); world.instances.len()],
             hosts: vec![HostHistory::default(); world.hosts.len()],
             grants: vec![Grant::default(); world.hooks.len()],
+            attempts: world
+                .hooks
+                .iter()
+                .map(|hook| Attempts::new(hook.good))
+                .collect(),
+            plain_attempts: vec![Attempts::default(); world.hosts.len()],
             deployments: vec![DeploymentHistory::default(); world.deployments.len()],
 
             ..Self::default()

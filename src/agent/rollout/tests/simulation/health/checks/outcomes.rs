@@ -6,7 +6,7 @@ use super::super::config::{Config, Version};
 use super::super::keys::{Command, KEYS_PER_HOOK, Quality, Write};
 use super::super::{Millis, World};
 use super::Promise;
-use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome, Supersession, Suspect};
+use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome, Supersession};
 
 /// The true history of the changes since cluster version 6, by their IDs. A backup has it too.
 pub(crate) type ChangeHistories = BTreeMap<u64, ChangeHistory>;
@@ -158,8 +158,14 @@ impl World {
                 }
                 Some(ChangeOutcome::Failed {
                     suspects,
-                    undo: AutomaticUndo::Declined { .. },
-                }) => self.count_suspects(id, suspects),
+                    undo: AutomaticUndo::Declined { reason },
+                }) => self.check_refusal(change.write, change.time, reason, suspects),
+                Some(ChangeOutcome::Superseded { .. }) if !self.was_replaced(change.write) => {
+                    self.fail(
+                        Promise::RefusesUndoTruly,
+                        format!("nothing has superseded change {id}"),
+                    );
+                }
                 Some(ChangeOutcome::Superseded { result, .. }) => self.count(match result {
                     Supersession::LaterApplied => "superseded: later applied",
                     Supersession::LaterFailed => "superseded: later failed",
@@ -246,7 +252,11 @@ impl World {
         for host in 0..self.hosts.len() {
             if self.may_leave_out(host, change.time) {
                 self.count("success without a host");
-            } else if let Some(fault) = self.find_false_success(change, host) {
+                continue;
+            }
+
+            self.note_success(change.write, host);
+            if let Some(fault) = self.find_false_success(change, host) {
                 self.fail(
                     Promise::SucceedsTruly,
                     format!("change {id} has succeeded, but h{host} {fault}"),
@@ -261,9 +271,7 @@ impl World {
         let write = change.write;
         let id = self.hosts[host].hooks.start + write.deployment;
         let has_plain_hook = write.deployment == 0 && self.hosts[host].plain_hook.is_some();
-        let was_replaced = self.keys.writes.iter().any(|later| {
-            later.id > write.id && later.deployment == write.deployment && later.key == write.key
-        });
+        let was_replaced = self.was_replaced(write);
         let has_files = self.hooks[id]
             .files
             .is_some_and(|files| write.is_in(files.value));
@@ -321,23 +329,5 @@ impl World {
         } else {
             "undo of a bad change"
         });
-    }
-
-    fn count_suspects(&mut self, own: u64, suspects: &[Suspect]) {
-        for suspect in suspects {
-            let is_manual = |id: u64| {
-                self.keys
-                    .writes
-                    .iter()
-                    .any(|write| write.id == id && write.command == Command::Set)
-            };
-            self.count(match suspect {
-                Suspect::Change { id } if *id == own => continue,
-                Suspect::Change { id } if is_manual(*id) => "no undo: manual write",
-                Suspect::Change { .. } => "no undo: overlapping apply",
-                Suspect::UntrackedKey { .. } => "no undo: untracked key",
-                Suspect::HookFile { .. } => "no undo: hook file",
-            });
-        }
     }
 }

@@ -30,6 +30,7 @@ impl World {
             && !self.may_excuse_failure(hook)
         {
             self.judge.deployments[number].failed_on.get_or_insert(hook);
+            self.judge.attempts[hook].convicted = Some(view.index);
             self.count("judged: failure that must halt");
         }
     }

@@ -309,6 +309,15 @@ impl World {
         };
 
         if proposal.replica.is_some() && self.happens(150, "slow commit") {
+            let substitute = self
+                .instances
+                .iter()
+                .position(|instance| proposal.required_announcements.contains(&instance.key));
+            if let Some(id) = substitute
+                && self.happens(50, "crash during a commit")
+            {
+                self.crash_service(id);
+            }
             self.cluster.in_flight = Some((proposal, message));
         } else {
             self.commit(proposal, message);

@@ -32,7 +32,7 @@ pub(super) const CHANGES: [Event; 4] = [
     }),
 ];
 
-pub(super) const DISTURBANCES: [Event; 29] = [
+pub(super) const DISTURBANCES: [Event; 30] = [
     ("undo", |world, _| world.undo_recent_change()),
     ("rerun of a killed job", |world, _| world.rerun_killed_job()),
     ("overlapping changes", |world, victim| {
@@ -75,6 +75,10 @@ pub(super) const DISTURBANCES: [Event; 29] = [
     }),
     ("failing dependency", |world, victim| {
         world.dependency_fails_until = victim.until
+    }),
+    ("outage during a change", |world, victim| {
+        world.write_new(0, Quality::default());
+        world.dependency_fails_until = victim.until;
     }),
     ("failing balancer", |world, victim| {
         world.balancer.broken_until = victim.until

@@ -29,7 +29,12 @@ impl PlainHook {
         self.deployer = None;
         self.attempt = None;
         self.index = 0;
-        self.reported = HookProgress::default();
+
+        // The state file keeps the index of the applied keys.
+        self.reported = HookProgress {
+            applied: self.reported.applied,
+            ..HookProgress::default()
+        };
     }
 
     fn deployer(&mut self) -> &mut Deployer {

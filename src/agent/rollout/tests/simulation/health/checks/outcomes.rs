@@ -189,6 +189,16 @@ impl World {
         }
     }
 
+    pub(super) fn is_shown_as_undone(&self, id: u64) -> bool {
+        matches!(
+            self.cluster.replica.find_outcome(id),
+            Some(ChangeOutcome::Failed {
+                undo: AutomaticUndo::Done,
+                ..
+            })
+        )
+    }
+
     /// Returns the ID of a change that still needs an outcome.
     pub(crate) fn find_open_change(&self) -> Option<u64> {
         let needs_outcome = |change: &&ChangeHistory| {

@@ -82,7 +82,8 @@ impl World {
                 } else {
                     "no undo: overlapping apply"
                 };
-                (other.id != write.id && is_untried(other.index)).then_some(kind)
+                let is_standing = other.id != write.id && self.find_undo(other).is_none();
+                (is_standing && is_untried(other.index)).then_some(kind)
             }
             Suspect::UntrackedKey { .. } => {
                 let index = self.find_untracked_write(write.deployment)?;
@@ -106,11 +107,24 @@ impl World {
         self.keys.log.untracked.get(&key).copied()
     }
 
-    /// Returns whether a hook has failed with earlier keys, and no success has followed.
+    /// Returns whether a hook has failed with earlier keys, and neither a success nor an automatic undo has followed.
     fn has_earlier_failure(&self, write: Write) -> bool {
+        let was_undone = |index: u64| {
+            self.list_writes(write.deployment).any(|earlier| {
+                let undo = self.find_undo(earlier);
+                self.is_shown_as_undone(earlier.id)
+                    && undo.is_some_and(|undo| (earlier.index..undo.index).contains(&index))
+            })
+        };
+
         self.list_attempts(write.deployment)
             .flat_map(|(_, attempts)| &attempts.failures)
-            .any(|failure| failure.index < write.index)
+            .any(|failure| failure.index < write.index && !was_undone(failure.index))
+    }
+
+    fn find_undo(&self, write: &Write) -> Option<&Write> {
+        self.list_writes(write.deployment)
+            .find(|later| later.command == Command::Undo(write.id))
     }
 
     /// Returns whether the bad value of `write` has failed on a healthy host that the outcome covers.

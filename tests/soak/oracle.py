@@ -132,7 +132,7 @@ def count_needed_restarts(name, evidence):
     for job in evidence.jobs:
         revision = job.commit.get(name, running)
         is_undone = job.is_bad() or (evidence.disturbance.has_lost_power and job.status == FAILED)
-        if revision.defect and is_undone:
+        if revision.defect:
             count += revision.defect.restarts
         elif revision.to_state() != running.to_state():
             count += 2 if is_undone else 1

@@ -58,13 +58,13 @@ def short_time_limit(trial):
     for instance in instances:
         instance.delays[verb] = 2
 
-    hasty = replace(trial.site.current[name], settings={setting: 1})
-    if trial.random.random() < 0.7:
-        trial.apply({name: hasty})
-
-    # On a busy machine, the step can end before the hook has noticed the timeout.
+    # The limit alone passes if the last change has met it. On a busy machine, a step can also end before the hook has
+    # noticed its timeout.
     defect = Defect(restarts=2, stops_at_canary=False, is_certain=False)
-    trial.apply(trial.edit("value", base={name: replace(hasty, defect=defect)}))
+    hasty = {name: replace(trial.site.current[name], settings={setting: 1}, defect=defect)}
+    if trial.random.random() < 0.7:
+        trial.apply(hasty)
+    trial.apply(trial.edit("value", base=hasty))
 
     for instance in instances:
         instance.delays.clear()

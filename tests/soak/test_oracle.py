@@ -1,0 +1,92 @@
+"""The oracle reports each broken promise, and accepts a limit only after the fault that explains it."""
+
+from collections import Counter, namedtuple
+
+import pytest
+
+from .findings import Anomaly, Limit
+from .jobs import Job
+from .oracle import Disturbance, Evidence, judge, list_allowed_commits
+from .revisions import Revision, edit
+from .witness import FailedRequest, Record
+
+Instance = namedtuple("Instance", "name host")
+W1, W2 = Instance("web", "w1"), Instance("web", "w2")
+
+OLD = Revision()
+NEW = edit(OLD, "value", 1)
+BAD = edit(OLD, "crashing value", 2)
+NEW_COMMAND = edit(OLD, "command", 3)
+
+NO_FAULT = Disturbance()
+
+
+class FinishedJob(Job):
+    """A job for `web`, at whose exit the hosts had these revisions. All such jobs overlap."""
+
+    def __init__(self, revision, status, on_hosts):
+        self.name = "job"
+        self.commit = {"web": revision}
+        self.status = status
+        self.is_cancelled = False
+        self.began, self.ended = 0, 10
+        self.states_at_exit = {W1: on_hosts[0].to_state(), W2: on_hosts[1].to_state()}
+
+
+def list_kinds(*jobs, disturbance=NO_FAULT, **record):
+    return [finding.kind for finding in judge(Evidence({"web": OLD}, jobs, disturbance, Record(**record)))]
+
+
+@pytest.mark.parametrize(
+    ("revision", "status", "on_hosts", "is_true"),
+    [
+        (NEW, 0, (NEW, NEW), True),
+        (NEW, 0, (NEW, OLD), False),
+        (NEW, 5, (NEW, NEW), False),
+        (NEW_COMMAND, 0, (OLD, OLD), False),
+        (BAD, 5, (OLD, OLD), True),
+        (BAD, 5, (BAD, OLD), False),
+        (BAD, 0, (OLD, OLD), False),
+    ],
+)
+def test_an_exit_status_must_match_the_hosts(revision, status, on_hosts, is_true):
+    assert list_kinds(FinishedJob(revision, status, on_hosts)) == ([] if is_true else [Anomaly.FALSE_STATUS])
+
+
+def test_a_success_may_leave_out_only_the_silent_host():
+    job = FinishedJob(NEW, 0, (NEW, OLD))
+    assert list_kinds(job, disturbance=Disturbance(W2.host, may_be_silent=True)) == [Limit.SILENT_HOST]
+    assert list_kinds(job, disturbance=Disturbance(W1.host, may_be_silent=True)) == [Anomaly.FALSE_STATUS]
+
+
+def test_an_overtaken_revision_must_have_been_served_before_the_exit():
+    jobs = FinishedJob(NEW, 0, (NEW, BAD)), FinishedJob(BAD, 5, (NEW, NEW))
+    served = (W2, NEW.to_state().response)
+    assert list_kinds(*jobs, first_responses={served: 9}) == []
+    assert list_kinds(*jobs, first_responses={served: 11}) == [Anomaly.FALSE_STATUS]
+
+
+def test_only_the_good_one_of_two_changes_may_stay():
+    jobs = [FinishedJob(NEW, 0, (NEW, NEW)), FinishedJob(BAD, 5, (NEW, NEW))]
+    for order in jobs, jobs[::-1]:
+        assert list_allowed_commits({"web": OLD}, order) == [{"web": NEW}]
+
+
+def test_only_an_interrupted_host_may_repeat_its_command_once():
+    job = FinishedJob(NEW, 0, (NEW, NEW))
+    killed = Disturbance(W1.host, has_interrupted_hooks=True)
+    assert list_kinds(job, restarts=Counter({W1: 1, W2: 1})) == []
+    assert list_kinds(job, restarts=Counter({W1: 2}), disturbance=killed) == [Limit.REPEATED_COMMAND]
+    assert list_kinds(job, restarts=Counter({W1: 3}), disturbance=killed) == [Anomaly.NEEDLESS_RESTART]
+    assert list_kinds(job, restarts=Counter({W2: 2}), disturbance=killed) == [Anomaly.NEEDLESS_RESTART]
+
+
+def test_a_bad_revision_must_stop_at_the_canary():
+    job = FinishedJob(BAD, 5, (OLD, OLD))
+    assert list_kinds(job, restarts=Counter({W1: 2})) == []
+    assert list_kinds(job, restarts=Counter({W1: 2, W2: 2})) == [Anomaly.NEEDLESS_RESTART]
+
+
+def test_only_a_death_excuses_a_failed_request():
+    assert list_kinds(failed_requests=[FailedRequest("w1", follows_death=True)]) == [Limit.DETECTION_DELAY]
+    assert list_kinds(failed_requests=[FailedRequest("w1", follows_death=False)]) == [Anomaly.FAILED_REQUEST]

@@ -103,12 +103,14 @@ pub mod server;
 mod service;
 #[doc(hidden)]
 pub mod store;
+mod template;
 #[doc(hidden)]
 pub mod transport;
 mod upstream;
 mod util;
 #[doc(hidden)]
 pub mod wal;
+mod watched;
 mod yaml;
 
 #[doc(hidden)]

@@ -1,6 +1,7 @@
 //! Small utilities for text, time and files, which any other module may use.
 
 pub(crate) mod backoff;
+pub(crate) mod digest;
 pub(crate) mod duration;
 pub(crate) mod environment_file;
 pub(crate) mod escape;

@@ -117,6 +117,8 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         &["crate::agent", "crate::ctl"],
         "nothing points back up",
     ),
+    ("src/template", SERVER, "templates need no server"),
+    ("src/watched", SERVER, "keys are read through the API"),
     ("src/upstream/data_dir", SERVER, "an export needs no server"),
     (
         "src",
@@ -364,6 +366,8 @@ const SERDE_EDGES: &[&str] = &[
     "src/fleet/renewal.rs",
     "src/fleet/hook_keys.rs",
     "src/fleet/hook_source.rs",
+    "src/template/",
+    "src/watched/tree/pages.rs",
     "src/yaml/read.rs",
     "src/ctl",
     "src/config",

@@ -17,10 +17,8 @@
 //!
 //! Reading keys:
 //!
-//! - `subject` describes which keys a hook watches.
+//! - `crate::watched` describes which keys a hook watches, and which of them the user may read.
 //! - `watch` receives their changes.
-//! - `v3` presents v3 keys as v2-style paths.
-//! - `coverage` tracks which keys the user may read.
 //! - `hold` pauses a hook if the cluster was replaced by one that lacks the hook's keys.
 //!
 //! Reporting:
@@ -36,7 +34,6 @@
 mod checkout;
 mod command;
 pub(crate) mod confd;
-mod coverage;
 mod elsewhere;
 mod environment;
 mod event;
@@ -55,22 +52,23 @@ mod set;
 mod shutdown;
 mod source;
 pub(crate) mod status;
-mod subject;
 mod tail;
 mod task;
 mod user;
-mod v3;
 mod watch;
 
 #[cfg(test)]
 mod tests;
 
+use crate::watched::{coverage, subject, v3};
+
 pub(crate) use super::inherit::{DEFAULT_API, export_variables, use_own_api};
 pub use crate::compat::hook_keys::{KEYS, KeyDoc, TEMPLATE_KEYS};
-pub use reconcile::enable_template_sandbox;
+pub use crate::template::sandbox::enable_template_sandbox;
 pub use schema::file::{Hook, Problem, ProblemKind, parse};
 pub use schema::keys::HookKind;
 
+pub(crate) use crate::template::quote::is_name;
 pub(crate) use checkout::{CheckoutError, CheckoutHook};
 pub(crate) use command::CommandSpec;
 pub(crate) use elsewhere::{find_if_empty, has_keys};
@@ -82,7 +80,6 @@ pub(crate) use open_files::raise_open_files;
 pub(crate) use plan::{HookPlan, OnFailure, Plan};
 pub(crate) use read_error::ReadError;
 pub(crate) use reconcile::keys::tree::is_within;
-pub(crate) use reconcile::template::quote::is_name;
 pub(crate) use reconcile::{
     ClaimError, KeyChange, OfflineHost, OnceError, Previewer, Review, SecretTemplates, Severity,
     StatePlan, check_templates, describe_error, guess_type_mistakes, read_state, render_offline,

@@ -1,7 +1,7 @@
 //! Translates the function calls of a Go template to Jinja. Most become method calls on the `confd` object.
 
 use super::expression::Expression;
-use super::format::Format;
+use crate::template::confd::format::Format;
 use Kind::{Other, Pair, Pairs, SortedPairs, Text, Texts};
 
 /// The type of an expression, as far as it is known before rendering.

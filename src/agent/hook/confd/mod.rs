@@ -3,27 +3,22 @@
 //! - `resource` parses the TOML file and generates the hook file.
 //! - `scan` finds the actions of a Go template, and `expression` parses them.
 //! - `template`, `function` and `writer` translate the actions to Jinja.
-//! - `view`, `library`, `format` and `value` implement confd's functions, which a converted template calls.
+//! - `crate::template::confd` implements confd's functions, which a converted template calls.
 //!
 //! An untranslatable construct becomes a call to an undefined function. The hook then fails with an error that names the
 //! construct, instead of writing a wrong file.
 
 mod expression;
-mod format;
 mod function;
-mod library;
 mod resource;
 mod scan;
 mod template;
-mod value;
-mod view;
 mod writer;
 
 #[cfg(test)]
 mod tests;
 
 pub(crate) use resource::Resource;
-pub(super) use view::add as add_functions;
 
 /// Maximum number of remarks about one converted template. Also limits the remarks about unknown
 /// settings in a confd resource file.

@@ -11,10 +11,10 @@ use super::writer::quote;
 use super::{REMARKS_MAX, Remark};
 use crate::agent::hook::reconcile::keys::tree::{Tree, clean, is_within};
 use crate::agent::hook::reconcile::rendering::render::check_syntax;
-use crate::agent::hook::reconcile::template::quote::escape_for_yaml;
 use crate::agent::hook::schema::field::KEYS_MAX;
 use crate::agent::hook::schema::file::parse;
 use crate::agent::hook::subject::{Api, DEPTH_MAX};
+use crate::template::quote::escape_for_yaml;
 use crate::util::user_file::{SIZE_MAX, excerpt};
 use crate::yaml::scalar::parse_integer;
 

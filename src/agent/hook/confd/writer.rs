@@ -1,6 +1,6 @@
 //! Builds the Jinja source of a converted template.
 
-use crate::agent::hook::reconcile::template::text::find_control;
+use crate::template::text::find_control;
 
 /// An output buffer for the text and Jinja tags of a converted Go template.
 ///

@@ -12,7 +12,7 @@
 //! A change passes through these modules:
 //!
 //! 1. `keys` provides a consistent snapshot of the hook's keys.
-//! 2. `rendering` turns that snapshot into file contents, using the engine in `template`.
+//! 2. `rendering` turns that snapshot into file contents, using the engine in `crate::template`.
 //! 3. `deploy` checks the files, replaces them through `output`, runs the command, and rolls back
 //!    after a failure. `loading` checks that the command has put the files in force.
 //! 4. `storage` records the result in the state directory.
@@ -22,7 +22,6 @@
 
 mod commands;
 mod deploy;
-mod digest;
 mod edits;
 pub(super) mod keys;
 mod link;
@@ -35,8 +34,9 @@ mod run;
 mod schedule;
 mod service_names;
 pub(super) mod storage;
-pub(super) mod template;
 mod versions;
+
+use crate::util::digest;
 
 pub(crate) use commands::offline::{OfflineHost, render_offline};
 pub(crate) use commands::once::{OnceError, write_once};
@@ -52,4 +52,3 @@ pub(super) use run::{run, to_progress};
 pub(crate) use schedule::Wait;
 pub(crate) use storage::claim::ClaimError;
 pub(crate) use storage::record::request_retry;
-pub use template::sandbox::enable_template_sandbox;

@@ -12,8 +12,6 @@ use super::output::{self, Signature, WriteError};
 use super::rendering::resolver::Resolver;
 use super::rendering::secrecy::SecrecyCache;
 use super::schedule::Wait;
-use super::template::engine::{OrderVerdicts, Variables};
-use super::template::host::HostVariable;
 use crate::agent::hook::command::CommandSpec;
 use crate::agent::hook::hold::ACCEPT;
 use crate::agent::hook::schema::directory::HookDirectory;
@@ -25,6 +23,8 @@ use crate::agent::hook::user::{self, UserError};
 use crate::agent::rollout::Options;
 use crate::agent::rollout::evidence::Limits;
 use crate::host::atomic_file::Owner;
+use crate::template::engine::{OrderVerdicts, Variables};
+use crate::template::host::HostVariable;
 
 /// The file name extension of the empty marker file that `hook retry` creates to request another
 /// attempt.

@@ -25,7 +25,6 @@ use super::storage::claim::{ClaimError, claim, inherit_pending_command};
 use super::storage::origin::Origin;
 use super::storage::record::{RecordFile, RenderRecord};
 use super::storage::registration::{Registration, to_group};
-use super::template::sandbox;
 use crate::agent::hook::environment::hook_variables;
 use crate::agent::hook::event::run::RunError;
 use crate::agent::hook::lookout::Lookout;
@@ -37,6 +36,7 @@ use crate::agent::hook::{PrintLine, hold, sleep_until};
 use crate::client::Client;
 use crate::fleet::report::FollowerFacts;
 use crate::fleet::rollout::progress::{HookProgress, KeyScope};
+use crate::template::sandbox;
 use crate::util::tick::aligned_interval;
 
 /// The interval at which files are polled for changes by other programs.

@@ -2,9 +2,9 @@
 //! does no I/O.
 
 use super::file::{Hook, KeySource, Problem, ProblemKind, from_node_in, read_mapping};
-use crate::agent::hook::reconcile::template::quote::is_name;
 use crate::api::Api;
 use crate::fleet::hook_keys::{SOURCE_NAME, to_hook_name};
+use crate::template::quote::is_name;
 use crate::yaml::node::Node;
 
 /// The maximum length of a hook's name, which is used in file names and stored in the cluster.

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use crate::agent::hook::reconcile::keys::tree::{Tree, clean};
 use crate::agent::hook::reconcile::rendering::render::{PrepareError, Templates, compile};
-use crate::agent::hook::reconcile::template::host::HostFacts;
-use crate::agent::hook::reconcile::template::sandbox::{self, Task};
 use crate::agent::hook::schema::file::Hook;
 use crate::agent::hook::subject::{Api, Subject};
 use crate::agent::hook::v3::Warnings;
 use crate::client::Node;
+use crate::template::host::HostFacts;
+use crate::template::sandbox::{self, Task};
 use crate::util::user_file;
 
 /// The host name and address that templates see when they are rendered without a cluster.

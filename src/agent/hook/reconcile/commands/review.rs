@@ -16,9 +16,6 @@ use crate::agent::hook::reconcile::keys::state::read_part;
 use crate::agent::hook::reconcile::keys::tree::{Tree, clean};
 use crate::agent::hook::reconcile::rendering::render::{PrepareError, check_stored_template};
 use crate::agent::hook::reconcile::rendering::secrecy::SecretTemplates;
-use crate::agent::hook::reconcile::template::engine::{Options, check_vars};
-use crate::agent::hook::reconcile::template::host::has_host_read;
-use crate::agent::hook::reconcile::template::sandbox::SandboxError;
 use crate::agent::hook::schema::file::{Hook, parse};
 use crate::agent::hook::schema::settings::HOST;
 use crate::agent::hook::subject::Subject;
@@ -26,6 +23,9 @@ use crate::agent::hook::v3::Warnings;
 use crate::client::Client;
 use crate::fleet::report::inputs::{RenderingHook, RenderingHost, StoredTemplate, TemplateInputs};
 use crate::fleet::report::is_valid_name;
+use crate::template::engine::{Options, check_vars};
+use crate::template::host::has_host_read;
+use crate::template::sandbox::SandboxError;
 use crate::util::user_file::excerpt;
 
 /// The time limit for test-rendering the templates that a change affects. After this time, no

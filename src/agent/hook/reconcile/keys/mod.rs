@@ -4,14 +4,13 @@
 //! - `feed` shares the keys among hooks. Its `follower` task applies watch events to a local
 //!   `replica`.
 //! - `prefix_watch` detects changes to hook definitions that are stored in keys.
-//! - `pattern` matches keys against globs.
 //! - `rewind` reconstructs earlier values for a host that joins a halted rollout.
 
 pub(crate) mod feed;
 pub(crate) mod follower;
-pub(crate) mod pattern;
 pub(crate) mod prefix_watch;
 pub(crate) mod replica;
 pub(crate) mod rewind;
 pub(crate) mod state;
-pub(crate) mod tree;
+
+pub(crate) use crate::watched::tree;

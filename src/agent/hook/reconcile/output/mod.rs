@@ -14,12 +14,12 @@ use tempfile::TempPath;
 
 use super::digest::digest;
 use super::link::{self, NEW_FILE_MODE};
-use super::template::text::TEXT_BYTES_MAX;
 use crate::host::atomic_file::{
     self, Attributes, Chown, MODE_BITS, Owner, UNTRUSTED, remove_if_exists,
 };
 use crate::host::extended_attributes::ExtendedAttributes;
 use crate::host::target::{Missing, Target, open_target};
+use crate::template::text::TEXT_BYTES_MAX;
 
 /// The name prefix of a new file before it is renamed into place.
 pub(super) const NEW: &str = ".etcd-new-";

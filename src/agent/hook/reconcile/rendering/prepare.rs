@@ -12,12 +12,12 @@ use crate::agent::hook::reconcile::output::{Rendered, Signature};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::claim::ClaimError;
 use crate::agent::hook::reconcile::storage::origin::find_hold;
-use crate::agent::hook::reconcile::template::host::has_host_read;
-use crate::agent::hook::reconcile::template::sandbox::{self, Job, Rendering};
 use crate::agent::hook::status::Hold;
 use crate::client::{Client, RecordError};
 use crate::fleet::hook_keys::SOURCE_NAME;
 use crate::fleet::rollout::Gap;
+use crate::template::host::has_host_read;
+use crate::template::sandbox::{self, Job, Rendering};
 
 pub(crate) use super::render::PrepareError;
 

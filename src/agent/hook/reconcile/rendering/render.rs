@@ -7,16 +7,14 @@ use std::sync::Arc;
 use crate::agent::hook::reconcile::keys::tree::{Tree, clean};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::claim::ClaimError;
-use crate::agent::hook::reconcile::template::engine::Options;
-use crate::agent::hook::reconcile::template::host::HostFacts;
-use crate::agent::hook::reconcile::template::lint::find_bare_conditions;
-use crate::agent::hook::reconcile::template::sandbox::{
-    self, Job, JobTemplate, SandboxError, Task,
-};
 use crate::agent::hook::schema::directory::{HookError, read_safe_text};
 use crate::agent::hook::schema::file::Hook;
 use crate::agent::hook::schema::template::{Syntax, Template, TemplateText};
 use crate::agent::hook::subject::Api;
+use crate::template::engine::Options;
+use crate::template::host::HostFacts;
+use crate::template::lint::find_bare_conditions;
+use crate::template::sandbox::{self, Job, JobTemplate, SandboxError, Task};
 use crate::util::user_file;
 
 /// The reason why a hook's files could not be rendered and prepared for writing.

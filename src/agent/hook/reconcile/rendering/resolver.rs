@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::agent::hook::reconcile::template::engine::HostNames;
+use crate::template::engine::HostNames;
 
 /// The maximum time that a rendering waits for lookups. It allows for one dead name server, which
 /// costs 5 s by default.

@@ -14,12 +14,12 @@ use super::render::{PrepareError, name_inline_template};
 use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::hook::reconcile::keys::tree::{Tree, clean};
 use crate::agent::hook::reconcile::plan::StatePlan;
-use crate::agent::hook::reconcile::template::engine::RenderError;
-use crate::agent::hook::reconcile::template::sandbox::SandboxError;
 use crate::agent::hook::schema::file::Hook;
 use crate::agent::hook::schema::template::TemplateText;
 use crate::api::Api;
 use crate::client::Client;
+use crate::template::engine::RenderError;
+use crate::template::sandbox::SandboxError;
 
 const HIDDEN: &str = "the reason is hidden, since it may quote a secret template";
 

@@ -20,9 +20,9 @@ use super::record::RenderRecord;
 use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::hook::reconcile::output::{self, NEW, Rendered, WriteError};
 use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
-use crate::agent::hook::reconcile::template::text::TEXT_BYTES_MAX;
 use crate::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
 use crate::host::extended_attributes::ExtendedAttributes;
+use crate::template::text::TEXT_BYTES_MAX;
 
 /// The version of the `NAME.good` file format.
 const FORMAT: u32 = 1;

@@ -1,0 +1,24 @@
+//! Implements the template language, which turns a template and a snapshot of keys into text. It
+//! knows nothing of hooks or files.
+//!
+//! - `engine` renders a template, and `sandbox` runs the engine in a child process.
+//! - `readers` provides the functions that read keys, and `host` provides the `host` variable.
+//! - `filters`, `quote` and `ansible` provide the filters, and `confd` provides confd's functions.
+//! - `pattern` matches keys against globs.
+//! - `source` and `lint` inspect a template before it runs.
+//! - `text` converts values to text.
+//! - `trace` finds the key that caused an error.
+
+pub(crate) mod ansible;
+pub(crate) mod confd;
+pub(crate) mod engine;
+pub(crate) mod filters;
+pub(crate) mod host;
+pub(crate) mod lint;
+mod pattern;
+pub(crate) mod quote;
+pub(crate) mod readers;
+pub(crate) mod sandbox;
+pub(crate) mod source;
+pub(crate) mod text;
+pub(crate) mod trace;

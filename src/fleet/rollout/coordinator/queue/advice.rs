@@ -165,17 +165,18 @@ impl Queue<'_> {
             // A service has failed after the change. Normally this wait ends, because the service
             // recovers or the rollout halts. But the rollout does not halt if hosts without the
             // change are failing too (`is_shared`), so the wait is then stuck.
-            Blocker::LostService { host, .. } => {
+            Blocker::LostService { host, key, .. } => {
                 let updated = group.and_then(|group| self.state.participant(host, group));
-                updated.is_some_and(|updated| {
-                    matches!(
-                        updated.watch,
-                        Some(Watch::Lost {
-                            is_shared: true,
-                            ..
-                        })
-                    )
-                })
+                self.runs_halted_values(host, key)
+                    || updated.is_some_and(|updated| {
+                        matches!(
+                            updated.watch,
+                            Some(Watch::Lost {
+                                is_shared: true,
+                                ..
+                            })
+                        )
+                    })
             }
 
             Blocker::Obstacle(_)
@@ -185,6 +186,20 @@ impl Queue<'_> {
             | Blocker::NewLeader
             | Blocker::Paused => false,
         }
+    }
+
+    /// Returns whether the instance `key` runs with values that have halted one of its host's
+    /// rollouts. If those values cause a crash loop, its loss counts as shared only at times.
+    fn runs_halted_values(&self, host: &str, key: &str) -> bool {
+        let Some(instance) = self.state.instance(host, key) else {
+            return false;
+        };
+
+        self.state.hooks_of(host).any(|(group, participant)| {
+            let halt = self.state.rollouts[group].active_halt();
+            participant.hook.affects(key, instance)
+                && halt.is_some_and(|halt| participant.has_passed_with(&halt.view))
+        })
     }
 
     /// Returns a rollout in which `host` holds a turn although the host's hook is not running.

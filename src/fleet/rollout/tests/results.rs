@@ -6,9 +6,15 @@ use crate::fleet::rollout::progress::HookFailure;
 
 impl Site {
     fn report_progress(&mut self, progress: HookProgress) {
+        let app = group("app");
         let hook = ReportedHook {
             progress: HookProgress {
-                has_rollout: true,
+                has_rollout: self.table.state().participant("a", &app).is_some(),
+                scope: KeyScope {
+                    api: app.api,
+                    keys: vec![app.key],
+                    recursive: true,
+                },
                 ..progress
             },
             is_trusted: true,
@@ -92,4 +98,30 @@ fn the_edits_of_the_failed_attempt_decide_the_undo() {
             assert_eq!(site.undone.is_empty(), is_edited);
         }
     }
+}
+
+#[test]
+fn a_failure_just_before_a_reboot_is_undone_afterwards() {
+    let mut site = Site::new(6, "");
+    assert_eq!(site.reboot("a"), "ok");
+    let change = site.write("port", 2);
+    site.report_progress(failing(2, None));
+    site.wait(10);
+    assert_eq!(site.outcome(change), "in progress");
+
+    site.drain("a", Cause::Reboot, false);
+    assert_eq!(site.undone, [change]);
+}
+
+#[test]
+fn a_change_waits_for_the_retry_that_a_resume_allows() {
+    let mut site = Site::new(6, "a");
+    site.fail("a", 2, Phase::Rejected);
+    let change = site.write("port", 3);
+    site.fail("a", 3, Phase::Rejected);
+
+    site.resume(site.revision());
+    site.wait(10);
+    site.update("a", 3);
+    assert_eq!(site.outcome(change), "succeeded");
 }

@@ -216,7 +216,10 @@ impl<'a> KnownHook<'a> {
             result.stage,
             HookStage::Silent | HookStage::Unable | HookStage::Removed
         );
-        if is_away && state.has_drain(self.host, Cause::Reboot) {
+        // A drained host's reported failure is blamed on no change. Wait for the attempt after the
+        // reboot, or a bad change would fail without its undo.
+        let will_retry = result.stage == HookStage::Failed && self.registered.is_none();
+        if (is_away || will_retry) && state.has_drain(self.host, Cause::Reboot) {
             return self.because(HookStage::Waiting, "its host is rebooting");
         }
         result
@@ -417,6 +420,14 @@ impl<'a> KnownHook<'a> {
         let prohibition = rollout.find_prohibition(self.host, participant, availability);
         let is_halted = matches!(prohibition, Some(Obstacle::Halted { .. }));
 
+        // Wait for the retry once the halt has been lifted. Without the halt, nothing would link
+        // the last failure to the change.
+        let was_blamed =
+            phase.is_undone() && participant.set_aside().is_none() && !participant.hook.is_new;
+        if was_blamed && !is_halted && !rollout.halts().any(|halt| halt.blocks(&participant.view)) {
+            return self.at(HookStage::Waiting);
+        }
+
         if participant.keeps_failing()
             && participant.began_index > since
             && participant.view.is_like(latest)
@@ -433,9 +444,7 @@ impl<'a> KnownHook<'a> {
                 return self.because(HookStage::RollingBack, &failure.reason);
             }
 
-            let was_resumed = phase == Phase::RolledBack
-                && failure.set_aside.is_none()
-                && !participant.hook.is_new;
+            let was_resumed = was_blamed && phase == Phase::RolledBack;
             let awaits_retry =
                 participant.request.is_some() && !is_halted && (failure.may_retry || was_resumed);
             if has_seen_change && participant.view.is_like(latest) && !awaits_retry {

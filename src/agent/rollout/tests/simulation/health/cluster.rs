@@ -29,6 +29,8 @@ pub(super) struct Cluster {
     queue_status: Vec<Option<QueueStatus>>,
     pub(super) network: Vec<Message>,
     in_flight: Option<(Proposal, Option<Message>)>,
+    /// Whether the next instance on which a slow commit relies will crash meanwhile.
+    pub(super) loses_substitute: bool,
     next_tick: Millis,
 }
 
@@ -64,6 +66,7 @@ impl Cluster {
             queue_status: Vec::new(),
             network: Vec::new(),
             in_flight: None,
+            loses_substitute: false,
             next_tick: 0,
         }
     }
@@ -314,7 +317,7 @@ impl World {
                 .iter()
                 .position(|instance| proposal.required_announcements.contains(&instance.key));
             if let Some(id) = substitute
-                && self.happens(50, "crash during a commit")
+                && std::mem::take(&mut self.cluster.loses_substitute)
             {
                 self.crash_service(id);
             }

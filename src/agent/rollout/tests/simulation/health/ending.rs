@@ -35,6 +35,7 @@ impl World {
     fn repair_faults(&mut self) {
         self.dependency_fails_until = 0;
         self.balancer.broken_until = 0;
+        self.cluster.loses_substitute = false;
         self.cluster.quorum_at = self.cluster.quorum_at.min(self.now);
         for host in &mut self.hosts {
             if let Some(hook) = &mut host.plain_hook {

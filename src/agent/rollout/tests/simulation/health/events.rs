@@ -32,7 +32,7 @@ pub(super) const CHANGES: [Event; 4] = [
     }),
 ];
 
-pub(super) const DISTURBANCES: [Event; 30] = [
+pub(super) const DISTURBANCES: [Event; 31] = [
     ("undo", |world, _| world.undo_recent_change()),
     ("rerun of a killed job", |world, _| world.rerun_killed_job()),
     ("overlapping changes", |world, victim| {
@@ -66,6 +66,9 @@ pub(super) const DISTURBANCES: [Event; 30] = [
     }),
     ("crashed service", |world, victim| {
         world.crash_service(victim.instance)
+    }),
+    ("crash during a commit", |world, _| {
+        world.cluster.loses_substitute = true
     }),
     ("broken service", |world, victim| {
         world.instances[victim.instance].broken_until = victim.until

@@ -57,8 +57,8 @@ def list_instances(member):
     return {instance["host"]: instance for instance in call(member, "GET", "/v2/rollouts").get("instances", [])}
 
 
-def start_announcer(host, api):
-    options = ["-C", f"unix://{host.socket}", "announce", "--api", api, "--ttl", "6"]
+def start_announcer(host, api, *settings):
+    options = ["-C", f"unix://{host.socket}", "announce", "--api", api, "--ttl", "6", *settings]
     program = host.fleet.programs / "etcdctl"
     return host.fleet.processes.start(f"announce-{host.label}", program, *options, f"/services/web/{host.label}", "up")
 
@@ -112,6 +112,33 @@ def test_a_failed_instance_is_remembered_across_a_restart_of_all_members(members
     healthy.ctl("member", "remove", failed.label)
     assert failed.label not in list_instances(healthy)
     assert take_step(healthy, "ask")["verdict"] == "accepted"
+
+
+@pytest.mark.parametrize(
+    ("declaration", "health", "blocker"),
+    [("--redundant", "failed", "last-instance"), ("--redundant=false", None, None)],
+    ids=["pool", "role"],
+)
+def test_a_declaration_decides_whether_the_last_instance_may_restart(members, declaration, health, blocker):
+    _, last, lost = members
+
+    def wait_for_health(host, expected):
+        wait_for(lambda: list_instances(last).get(host.label, {}).get("health") == expected, f"{host.label} is {expected}")
+
+    # The instances never run together, so only the declaration can make the service redundant.
+    is_up = lost.fleet.processes.folder / "up"
+    is_up.touch()
+    start_announcer(lost, "v2", declaration, "--check", f"test -e {is_up}", "--check-interval", "1")
+    wait_for_health(lost, "healthy")
+    is_up.unlink()
+    wait_for_health(lost, "failed")
+
+    start_announcer(last, "v2", declaration)
+    wait_for_health(last, "healthy")
+
+    # The cluster forgets the former holder of a role.
+    wait_for_health(lost, health)
+    assert take_step(last, "ask").get("blocker", {}).get("kind") == blocker
 
 
 def test_a_drain_that_must_wait_is_no_success(members):

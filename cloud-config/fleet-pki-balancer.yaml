@@ -39,7 +39,7 @@ write_files:
                   events {}
                   http {
                     upstream web {
-                      {%- for service in ls('/services/web') if service.value is address %}
+                      {%- for service in ls('/services/web') if service.value is backend %}
                       server {{ service.value }};
                       {%- else %}
                       {{ fail('no backend is announced; keeping the last list') }}
@@ -54,6 +54,7 @@ write_files:
                     }
                   }
             command: [systemctl, reload-or-restart, nginx]
+            on-failure: rollback
             # Keep this short, because each restart of a backend waits for this hook.
             wait: {min: 1, max: 1}
         units:

@@ -33,6 +33,7 @@ write_files:
           - unit: web.service
             value: $private_ipv4:8080
             ttl: 10
+            redundant: true
             check: curl -fsS -o /dev/null http://$private_ipv4:8080/
             check-failures: 2
         units:

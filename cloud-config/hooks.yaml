@@ -36,7 +36,7 @@ write_files:
                     bind :80
                     default_backend web
                   backend web
-                    {%- for service in ls('/services/web') if service.name is name and service.value is address %}
+                    {%- for service in ls('/services/web') if service.name is name and service.value is backend %}
                     server {{ service.name }} {{ service.value }} check
                     {%- else %}
                     {{ fail('no backend is announced; keeping the last list') }}

@@ -162,7 +162,7 @@ scenario_site_no_backend() {
 
   # The cluster forgets the stopped instance, and still remembers the one that crashed earlier.
   host_run h4 systemctl stop web
-  within 60 site_remembers h5:failed:alone
+  within 60 site_remembers h5:failed
   within 60 site_keeps_last_list
 
   site_remove_drop_in h5 web

@@ -23,7 +23,7 @@ templates:
     mode: "0600"
 # The service leaves the balancer before the command, and returns after verify has passed.
 services: [web]
-# `enable` also makes systemd read the unit again. The announcer restarts with its service.
+# The announcer restarts with its service.
 command: systemctl enable web etcd-announce@web && systemctl restart web
 # Longer than the 90 s that systemd allows for a graceful stop.
 timeout: 120

@@ -1,6 +1,15 @@
 //! Finds likely mistakes in a hook file that is otherwise valid. This module does no I/O.
 
 use super::file::Hook;
+use super::settings::HOST;
+
+/// A warning about one setting of a hook. Its text quotes no value.
+pub(crate) struct SettingWarning {
+    /// The index of the template that has the setting, or `None` for a setting of the hook.
+    pub(crate) template: Option<usize>,
+    pub(crate) setting: &'static str,
+    pub(crate) text: String,
+}
 
 impl Hook {
     /// Returns all warnings about the hook.
@@ -9,29 +18,122 @@ impl Hook {
     /// hook's digest, so a new warning there would make an unchanged hook look edited after an
     /// upgrade.
     pub(crate) fn list_warnings(&self) -> Vec<String> {
-        let mut warnings: Vec<String> = self.warnings.iter().copied().map(String::from).collect();
+        let warnings = self.list_setting_warnings().into_iter();
+        warnings.map(|warning| warning.text).collect()
+    }
 
-        let variables: Vec<String> = self
-            .environment
-            .iter()
-            .map(|(_, value)| value.clone())
-            .collect();
-        let settings = [
-            ("`command`", Some(&self.words)),
-            ("`verify`", self.verify.as_ref()),
-            ("the hook-level `check`", self.files.check.as_ref()),
-            ("`environment`", Some(&variables)),
-        ];
+    /// Returns all warnings about the hook, each with its setting.
+    pub(crate) fn list_setting_warnings(&self) -> Vec<SettingWarning> {
+        let mut warnings = Vec::new();
+        let mut add = |template: Option<usize>, setting: &'static str, text: Option<String>| {
+            warnings.extend(text.map(|text| SettingWarning {
+                template,
+                setting,
+                text,
+            }));
+        };
 
-        for (name, texts) in settings {
-            let has_placeholder = |text: &String| text.replace(' ', "").contains("{{path}}");
-            if texts.is_some_and(|texts| texts.iter().any(has_placeholder)) {
-                warnings.push(format!(
-                    "{{{{path}}}} stays literal in {name}, because only the `check` of a template replaces it; write the file's path instead"
-                ));
+        for &text in &self.warnings {
+            add(None, "key", Some(text.to_owned()));
+        }
+        add(None, "verify", self.warn_of_missing_guards());
+
+        let variables = Vec::from_iter(self.environment.iter().map(|(_, value)| value.clone()));
+        for (setting, name, words) in [
+            ("command", "`command`", Some(&self.words)),
+            ("verify", "`verify`", self.verify.as_ref()),
+            ("check", "the hook-level `check`", self.files.check.as_ref()),
+            ("environment", "`environment`", Some(&variables)),
+        ] {
+            let line = words.map(|words| words.join(" ")).unwrap_or_default();
+            add(None, setting, self.warn_of_placeholder(name, &line));
+        }
+
+        for (index, template) in self.templates.iter().enumerate() {
+            let name = |setting: &str| format!("the `{setting}` of template {}", index + 1);
+            if let Some(check) = &template.check {
+                let line = check.command("FILE").join(" ");
+                add(
+                    Some(index),
+                    "check",
+                    self.warn_of_placeholder(&name("check"), &line),
+                );
+            }
+
+            for (setting, value) in [
+                ("dest", template.dest.to_str()),
+                (
+                    "check-dir",
+                    template.check_dir.as_ref().and_then(|path| path.to_str()),
+                ),
+                ("owner", template.owner.as_deref()),
+            ] {
+                if value.is_some_and(has_variable) {
+                    let text = format!(
+                        "a placeholder stays literal in {}, which is the same on all hosts; write the name itself",
+                        name(setting)
+                    );
+                    add(Some(index), setting, Some(text));
+                }
             }
         }
         warnings
+    }
+
+    /// Warns if a failure of `verify` would not keep a bad change from the other hosts, or remove it.
+    fn warn_of_missing_guards(&self) -> Option<String> {
+        self.verify.as_ref()?;
+
+        // A balancer must follow its backends at once, and must not return to an older list of them.
+        let mut keys = self.more_keys.iter().chain([&self.key]);
+        let follows_services =
+            keys.any(|key| key.trim_start_matches('/').split('/').next() == Some("services"));
+        if follows_services && self.at_once.is_none() {
+            return None;
+        }
+
+        let lacks_rollback = !self.rolls_back && !self.templates.is_empty();
+        let (harm, remedy) = match (self.at_once.is_none(), lacks_rollback) {
+            (true, true) => (
+                "reaches all hosts at once, and stays there",
+                "`rollout: {at-once: 1}` and `on-failure: rollback`",
+            ),
+            (true, false) => ("reaches all hosts at once", "`rollout: {at-once: 1}`"),
+            (false, true) => (
+                "stays on the host that has tried it",
+                "`on-failure: rollback`",
+            ),
+            (false, false) => return None,
+        };
+        Some(format!("a change that fails `verify` {harm}; add {remedy}"))
+    }
+
+    /// Warns of a placeholder that nothing replaces in `line`, which is the setting `name`.
+    fn warn_of_placeholder(&self, name: &str, line: &str) -> Option<String> {
+        if line.replace(' ', "").contains("{{path}}") {
+            return Some(format!(
+                "{{{{path}}}} stays literal in {name}, because only the `check` of a template replaces it; write the file's path instead"
+            ));
+        }
+        if has_jinja_tag(line) {
+            return Some(format!(
+                "template braces stay literal in {name}, because only files are rendered; write the value itself, or render a script and run that"
+            ));
+        }
+
+        let rest = line.replace(HOST, "");
+        let mut words = rest.split(|letter: char| !letter.is_alphanumeric() && letter != '-');
+        let may_define_host = words.any(|word| word == "host")
+            || self
+                .environment
+                .iter()
+                .any(|(variable, _)| variable == "host");
+        if line.contains(HOST) && !may_define_host {
+            return Some(format!(
+                "{HOST} is not the host's name in {name}, because only `vars` replaces it; use $(hostname) in a line for the shell"
+            ));
+        }
+        None
     }
 
     /// Returns the names in `services` that should already exist on a host; none without `rollout`.
@@ -49,5 +151,96 @@ impl Hook {
         };
         let names = self.turn.services.iter().flatten();
         names.filter(|name| !writes_unit(name)).cloned().collect()
+    }
+}
+
+/// Returns whether a command has a tag of Jinja, rather than of Go as in `docker ps --format`.
+fn has_jinja_tag(line: &str) -> bool {
+    let has_statement = line.split("{%").skip(1).any(|rest| {
+        let keyword = rest.trim_start_matches('-').split_whitespace().next();
+        matches!(keyword, Some("if" | "for" | "set"))
+    });
+
+    let mut tags = line
+        .split("{{")
+        .skip(1)
+        .filter_map(|rest| rest.split_once("}}"));
+    let has_expression = tags.any(|(tag, _)| {
+        let tag = tag.trim_matches('-').trim();
+        let is_go = matches!(tag, "end" | "else" | "println")
+            || tag
+                .split([' ', '('])
+                .any(|word| word.starts_with(['.', '$']));
+        !is_go && tag.starts_with(|letter: char| letter.is_alphabetic() || "_('".contains(letter))
+    });
+    has_statement || has_expression
+}
+
+/// Returns whether a path or a name has a variable of a shell, of systemd or of Jinja.
+fn has_variable(text: &str) -> bool {
+    let is_name_start = |letter: char| letter.is_alphabetic() || "{(".contains(letter);
+    text.split('$')
+        .skip(1)
+        .any(|rest| rest.starts_with(is_name_start))
+        || text.contains("%H")
+        || text.contains("{{")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::file::parse;
+
+    fn list_settings(key: &str, file: &str, rest: &str) -> String {
+        let text = format!("key: {key}\ntemplates: [{{inline: x, {file}}}]\n{rest}");
+        let warnings = parse(&text).expect(&text).list_setting_warnings();
+        Vec::from_iter(warnings.iter().map(|warning| warning.setting)).join(" ")
+    }
+
+    #[test]
+    fn braces_of_other_programs_are_no_mistake() {
+        for (command, expected) in [
+            ("fetch {{ version }}", "command"),
+            ("[fetch, '{{app.version|int}}']", "command"),
+            ("run {% if a %}-v{% endif %}", "command"),
+            ("run --host ${host}", "command"),
+            ("docker inspect -f '{{.Id}}' {{ name }}", "command"),
+            (
+                "docker inspect -f '{{range .Mounts}}{{json .}}{{end}}' a",
+                "",
+            ),
+            ("for host in a b; do ping ${host}; done", ""),
+            ("curl -w '%{http_code}' ${URL%/} | awk '{{print $1}}'", ""),
+        ] {
+            let found = list_settings("/a", "dest: /a", &format!("command: {command}"));
+            assert_eq!(found, expected, "{command}");
+        }
+    }
+
+    #[test]
+    fn only_the_path_of_a_check_is_replaced() {
+        for (file, expected) in [
+            ("dest: '/${host}.conf'", "dest"),
+            ("dest: /$HOSTNAME/a", "dest"),
+            ("dest: /a-%H", "dest"),
+            ("dest: /a, owner: '{{user}}'", "owner"),
+            ("dest: /a, check: 't {{ path }} {{ port }}'", "check"),
+            ("dest: /a@.service, check: 't {{ path }}'", ""),
+        ] {
+            assert_eq!(list_settings("/a", file, ""), expected, "{file}");
+        }
+    }
+
+    #[test]
+    fn verify_needs_turns_and_a_rollback_except_in_a_balancer() {
+        for (key, guards, expected) in [
+            ("/a", "", "verify"),
+            ("/a", "on-failure: rollback", "verify"),
+            ("/a", "rollout: {at-once: 1}", "verify"),
+            ("/a", "rollout: {at-once: 1}\non-failure: rollback", ""),
+            ("/services/web", "", ""),
+        ] {
+            let found = list_settings(key, "dest: /a", &format!("verify: test\n{guards}"));
+            assert_eq!(found, expected, "{key} {guards}");
+        }
     }
 }

@@ -98,6 +98,7 @@ mod mutation_tests;
 #[doc(hidden)]
 pub mod net;
 mod proto;
+mod review;
 #[doc(hidden)]
 pub mod server;
 mod service;

@@ -11,7 +11,7 @@ use super::{Answer, Client, Error, Fault, RecordError, Request, records};
 use crate::cluster::Address;
 use crate::fleet::history::{ChangeRefusal, RefusedChange};
 use crate::fleet::hook_keys::{
-    HOOK_GROUPS_PATH, HOOK_KEYS_PATH, HookGroup, HookKeys, HookPrefixes,
+    HOOK_GROUPS_PATH, HOOK_KEYS_PATH, HookGroup, HookKeys, HookPrefixes, HostRight,
 };
 
 /// The first release whose workers and standbys check their connections.
@@ -75,6 +75,18 @@ impl Client {
     /// Fetches the readable prefixes from which hosts take hooks; none from a server that does not know them.
     pub(crate) async fn fetch_hook_groups(&self) -> Result<Vec<HookGroup>, RecordError> {
         match records::parse(&self.send(&Request::page(HOOK_GROUPS_PATH)).await?) {
+            Err(error) if error.is_unsupported() => Ok(Vec::new()),
+            result => result,
+        }
+    }
+
+    /// Fetches the groups of hosts, with those of `rights` that each host lacks.
+    pub(crate) async fn fetch_host_rights(
+        &self,
+        rights: &[HostRight],
+    ) -> Result<Vec<HookGroup>, RecordError> {
+        let path = format!("{HOOK_GROUPS_PATH}?{}", HostRight::encode_all(rights));
+        match records::parse(&self.send(&Request::page(&path)).await?) {
             Err(error) if error.is_unsupported() => Ok(Vec::new()),
             result => result,
         }

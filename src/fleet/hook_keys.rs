@@ -108,7 +108,85 @@ pub(crate) struct GroupHost {
     /// The names by which a hook's `services` can refer to this host's announcers. Members before
     /// 0.5.0 send none.
     #[serde(default)]
-    pub(crate) service_names: Vec<String>,
+    pub(crate) service_names: Option<Vec<String>>,
+    /// The requested rights that the host lacks. `None` for an anonymous caller, for too many
+    /// rights, and from members before 0.5.0.
+    #[serde(default)]
+    pub(crate) denied: Option<Vec<HostRight>>,
+}
+
+/// A right that a hook needs on its hosts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct HostRight {
+    pub(crate) usage: KeyUse,
+    pub(crate) api: Api,
+    /// The key, in which `${host}` stands for the name of each host.
+    pub(crate) key: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum KeyUse {
+    /// Reading the key, or keys below it.
+    Watch,
+    Read,
+    Write,
+}
+
+impl HookGroup {
+    /// Returns whether the group's hosts load `key` as a hook definition.
+    pub(crate) fn has_key(&self, key: &str) -> bool {
+        is_hook_key(self.api, &self.prefix, key)
+    }
+}
+
+impl HostRight {
+    /// The maximum number of rights in one request.
+    pub(crate) const PER_REQUEST: usize = 32;
+
+    pub(crate) fn new(usage: KeyUse, api: Api, key: &str) -> Self {
+        Self {
+            usage,
+            api,
+            key: key.to_owned(),
+        }
+    }
+
+    /// Encodes rights as a query string, such as `watch=/a&read=v3:/b`.
+    pub(crate) fn encode_all(rights: &[Self]) -> String {
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        for right in rights {
+            let name = match right.usage {
+                KeyUse::Watch => "watch",
+                KeyUse::Read => "read",
+                KeyUse::Write => "write",
+            };
+            query.append_pair(name, &right.api.label(&right.key));
+        }
+        query.finish()
+    }
+
+    /// Parses a query string, and ignores its other parameters. Returns `None` for too many rights.
+    pub(crate) fn parse_all(query: &str) -> Option<Vec<Self>> {
+        let mut rights = Vec::new();
+        for (name, label) in form_urlencoded::parse(query.as_bytes()) {
+            let usage = match &*name {
+                "watch" => KeyUse::Watch,
+                "read" => KeyUse::Read,
+                "write" => KeyUse::Write,
+                _ => continue,
+            };
+            rights.push(match label.strip_prefix("v3:") {
+                Some(key) => Self::new(usage, Api::V3, key),
+                None => Self::new(usage, Api::V2, &label),
+            });
+        }
+
+        if rights.len() > Self::PER_REQUEST {
+            return None;
+        }
+        Some(rights)
+    }
 }
 
 impl HookPrefixes {

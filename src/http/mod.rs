@@ -281,7 +281,14 @@ impl ApiState {
             Route::Followers => {
                 Box::pin(v2::followers::wait(self, &caller, request.uri().query())).await
             }
-            Route::HookGroups => Box::pin(v2::fleet::list_hook_groups(self, &caller)).await,
+            Route::HookGroups => {
+                Box::pin(v2::fleet::list_hook_groups(
+                    self,
+                    &caller,
+                    request.uri().query(),
+                ))
+                .await
+            }
             Route::UncheckedHooks => Box::pin(v2::fleet::list_unchecked_hooks(self, &caller)).await,
             Route::RenderingHooks => Box::pin(v2::fleet::list_rendering_hooks(self, &caller)).await,
             Route::Templates => Box::pin(v2::fleet::list_templates(self, &caller)).await,

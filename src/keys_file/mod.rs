@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use crate::api::Api;
 use crate::fleet::history::WantedKeys;
 use crate::util::user_file::{self, MIB};
+use crate::yaml::lines::find_scalar_line;
 use crate::yaml::node::Located;
 use crate::yaml::report::Position;
 use crate::yaml::strict::check_json;
@@ -38,6 +39,16 @@ pub(crate) struct KeysFile {
     /// The prefixes that the file owns, without trailing slashes, each with its position in the file.
     prefixes: BTreeMap<String, Position>,
     keys: BTreeMap<String, Located<Vec<u8>>>,
+    sources: BTreeMap<String, ValueSource>,
+    text: String,
+}
+
+/// The place where the value of a key is written.
+#[derive(Debug)]
+enum ValueSource {
+    /// The path after `!file`.
+    Included(String),
+    Inline(Position),
 }
 
 impl KeysFile {
@@ -60,6 +71,7 @@ impl KeysFile {
         }
 
         let mut file = parse::parse(&text, directory.as_deref())?;
+        file.text = text;
         file.owner = directory.map_or_else(
             || "standard input".to_owned(),
             |directory| owner::name_owner(&directory, path),
@@ -123,6 +135,24 @@ impl KeysFile {
         list_parents(key).chain([key]).find(|path| {
             path.strip_prefix(prefix)
                 .is_some_and(|below| below.contains("/_"))
+        })
+    }
+
+    /// Returns the file and the line that have `line` of the value of `key`. Without `line`, returns
+    /// those that name the key. `path` is the path of the keys file.
+    pub(crate) fn find_source(
+        &self,
+        path: &Path,
+        key: &str,
+        line: Option<usize>,
+    ) -> Option<(PathBuf, usize)> {
+        Some(match self.sources.get(key).zip(line) {
+            Some((ValueSource::Included(name), line)) => (path.with_file_name(name), line),
+            Some((ValueSource::Inline(position), _)) => (
+                path.to_owned(),
+                find_scalar_line(&self.text, *position, line),
+            ),
+            None => (path.to_owned(), self.find_line(key)?),
         })
     }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde::de::IgnoredAny;
 
 use super::include::read_included;
-use super::{KeysFile, KeysFileError, KeysProblem, list_parents};
+use super::{KeysFile, KeysFileError, KeysProblem, ValueSource, list_parents};
 use crate::api::Api;
 use crate::fleet::history::{APPLY_BYTES_MAX, APPLY_KEYS_MAX};
 use crate::yaml::node::{Located, Node, Value};
@@ -261,6 +261,12 @@ impl KeysParser<'_> {
                 self.read_scalar(&key, node)
                     .map_err(|problem| problem.at(position))?
             };
+
+            let source = match (self.find_tag(node), node.scalar()) {
+                (Some("!file"), Some(included)) => ValueSource::Included(included.to_owned()),
+                _ => ValueSource::Inline(node.position),
+            };
+            self.file.sources.insert(key.clone(), source);
             self.add_key(key, Located { value, position })
                 .map_err(|problem| problem.at(position))?;
         }

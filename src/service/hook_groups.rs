@@ -5,18 +5,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Service;
 use super::observations::list_hook_keys;
-use super::rollout_rights::{identify_sender, may_follow};
+use super::rollout_rights::{identify_sender, may_follow, may_use_key};
+use crate::access::ranges::Permission;
 use crate::access::{GUEST, Need, Principal};
 use crate::api::Api;
-use crate::fleet::hook_keys::{GroupHost, HookGroup};
+use crate::fleet::hook_keys::{GroupHost, HookGroup, HostRight, KeyUse};
 use crate::fleet::report::Item;
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
 impl Service {
     /// Returns the key prefixes that hold hook definitions, each with the hosts that load hooks
-    /// from it. Omits prefixes that the caller may not read.
-    pub(crate) fn list_hook_groups(&self, caller: &Principal, reports: &Reports) -> Vec<HookGroup> {
+    /// from it. Omits prefixes that the caller may not read. Tells which of `rights` each host lacks.
+    pub(crate) fn list_hook_groups(
+        &self,
+        caller: &Principal,
+        reports: &Reports,
+        mut rights: Option<&[HostRight]>,
+    ) -> Vec<HookGroup> {
         let store = self.applied().store.clone();
         let rules = store.access();
         let mut roles = BTreeSet::new();
@@ -24,8 +30,12 @@ impl Service {
             roles = list_worker_roles(&store);
         }
 
+        if rules.enabled && matches!(caller, Principal::Anonymous) {
+            rights = None;
+        }
+
         let mut groups = Vec::new();
-        for ((api, prefix), hosts) in group_hosts(&store, reports) {
+        for ((api, prefix), hosts) in group_hosts(&store, reports, rights) {
             if !may_follow(&store, caller, api, &prefix) {
                 continue;
             }
@@ -49,7 +59,11 @@ impl Service {
     }
 }
 
-fn group_hosts(store: &Store, reports: &Reports) -> BTreeMap<(Api, String), Vec<GroupHost>> {
+fn group_hosts(
+    store: &Store,
+    reports: &Reports,
+    rights: Option<&[HostRight]>,
+) -> BTreeMap<(Api, String), Vec<GroupHost>> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
 
     for heard in reports.list_heard() {
@@ -66,6 +80,10 @@ fn group_hosts(store: &Store, reports: &Reports) -> BTreeMap<(Api, String), Vec<
         }
 
         let sender = identify_sender(store, &heard);
+        let denied = rights.map(|rights| match &sender {
+            Some(sender) => list_denied(store, sender, &report.name, rights),
+            None => Vec::new(),
+        });
         let fault = if heard.is_silent() {
             Some("it is silent".to_owned())
         } else {
@@ -89,12 +107,34 @@ fn group_hosts(store: &Store, reports: &Reports) -> BTreeMap<(Api, String), Vec<
                 fault: fault.clone(),
                 local_hooks: local_hooks.clone(),
                 hook_keys: hook_keys.cloned().collect(),
-                service_names: list_service_names(&report.items.services),
+                service_names: Some(list_service_names(&report.items.services)),
+                denied: denied.clone(),
             };
             groups.entry((source.api, prefix)).or_default().push(host);
         }
     }
     groups
+}
+
+fn list_denied(
+    store: &Store,
+    host: &Principal,
+    name: &str,
+    rights: &[HostRight],
+) -> Vec<HostRight> {
+    let is_granted = |right: &HostRight| {
+        let key = right.key.replace("${host}", name);
+        match right.usage {
+            KeyUse::Watch => may_follow(store, host, right.api, &key),
+            KeyUse::Read => may_use_key(store, host, Permission::Read, right.api, &key),
+            KeyUse::Write => may_use_key(store, host, Permission::Write, right.api, &key),
+        }
+    };
+    rights
+        .iter()
+        .filter(|right| !is_granted(right))
+        .cloned()
+        .collect()
 }
 
 /// Lists the unit of each announcer, and the NAME of each key below `/services/NAME`. The rest of

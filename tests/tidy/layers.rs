@@ -117,6 +117,11 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         &["crate::agent", "crate::ctl"],
         "nothing points back up",
     ),
+    (
+        "src/review",
+        &["std::fs", "std::env", "std::process", "println!", "stderr"],
+        "the check of a pull request must not touch the host that runs it",
+    ),
     ("src/template", SERVER, "templates need no server"),
     ("src/watched", SERVER, "keys are read through the API"),
     ("src/upstream/data_dir", SERVER, "an export needs no server"),

@@ -81,16 +81,18 @@ pub(crate) use plan::{HookPlan, OnFailure, Plan};
 pub(crate) use read_error::ReadError;
 pub(crate) use reconcile::keys::tree::is_within;
 pub(crate) use reconcile::{
-    ClaimError, KeyChange, OfflineHost, OnceError, Previewer, Review, SecretTemplates, Severity,
-    StatePlan, check_templates, describe_error, guess_type_mistakes, read_state, render_offline,
-    request_retry, write_once,
+    ClaimError, KeyChange, OfflineHost, OnceError, PrepareError, Previewer, SecretTemplates,
+    StatePlan, build_tree, check_templates, decode_template, describe_error, guess_type_mistakes,
+    name_inline_template, read_part, read_state, render_offline, request_retry, write_once,
 };
 pub(crate) use schema::directory::HookDirectory;
 pub(crate) use schema::file::from_node;
 pub(crate) use schema::key_hook::parse_key_hook;
 pub(crate) use schema::keys::{HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
 pub(crate) use schema::opt_in::{OPT_IN_FILE, parse_opt_in, read_opt_in};
+pub(crate) use schema::settings::HOST;
 pub(crate) use schema::stored::read_key_hooks;
+pub(crate) use schema::template::{Syntax, Template, TemplateText};
 pub(crate) use service::{run_hooks, run_watch};
 pub(crate) use set::HookSet;
 pub(crate) use shutdown::Shutdown;

@@ -5,7 +5,8 @@ use std::time::Duration;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 use tokio::time::timeout;
 
-use super::file::{KeysFileFlags, LoadedKeys, list_new_values};
+use super::check::{CheckedChange, ShownWarnings, check_change};
+use super::file::{KeysFileFlags, LoadedKeys};
 use super::queue::QueueWait;
 use super::report::ChangeReport;
 use super::unused_hooks::UnusedHooks;
@@ -13,7 +14,6 @@ use super::wait::{Awaited, ChangeWait, Verb};
 use super::whole_file::AppliedFile;
 use super::{ChangeFlags, legacy_wait};
 use crate::client::HistoryError;
-use crate::ctl::hook::{ShownWarnings, check_template_keys};
 use crate::ctl::rollout::explain::RESPONSE_TIMEOUT;
 use crate::ctl::rollout::print_progress;
 use crate::ctl::session::{self, Session};
@@ -151,7 +151,7 @@ async fn apply(
 
     // Print any template warnings that have appeared since the change was applied. Use a timeout,
     // because the cluster may have stopped responding while this command waited for the hosts.
-    let _ = timeout(RESPONSE_TIMEOUT, warnings.print_new(session, wanted)).await;
+    let _ = timeout(RESPONSE_TIMEOUT, warnings.print_new(session, keys)).await;
     result
 }
 
@@ -165,11 +165,14 @@ async fn try_write(
     conflicts: &mut usize,
     report: &mut ChangeReport,
 ) -> Result<Option<WrittenChange>, Exit> {
-    let (plan, hooks) = keys.plan(session, report).await?;
+    let CheckedChange {
+        plan,
+        watched,
+        unused,
+        warnings,
+    } = check_change(session, keys, report).await?;
     let wanted = &keys.wanted;
     let session = &session.with_secrecy(plan.is_secret);
-    let unused = UnusedHooks::find(session, wanted, &plan, report).await?;
-    let warnings = check_template_keys(session, wanted, &list_new_values(&plan), &hooks).await?;
 
     let mut awaited = None;
     if flags.change.wait {
@@ -189,7 +192,7 @@ async fn try_write(
     loop {
         let mut passed = None;
         if is_guarded {
-            let Some(open) = queue.wait(session, wanted, &plan, &hooks).await? else {
+            let Some(open) = queue.wait(session, wanted, &plan, &watched).await? else {
                 return Ok(None);
             };
             request.after = if flags.now { None } else { open.last_change };

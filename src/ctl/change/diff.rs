@@ -4,10 +4,10 @@ use std::path::PathBuf;
 
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, ValueHint};
 
+use super::check::check_change;
 use super::file::{KeysFileFlags, list_new_values};
 use super::report::ChangeReport;
-use super::unused_hooks::UnusedHooks;
-use crate::ctl::hook::{DIRECTORY, check_template_keys, render_changes};
+use crate::ctl::hook::{DIRECTORY, render_changes};
 use crate::ctl::{Exit, GlobalOptions, session};
 
 #[derive(Parser)]
@@ -53,11 +53,8 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
     let mut report = ChangeReport::new(global.output);
     let outcome = session::run_v3(&global, async |session| {
-        let (plan, hooks) = keys.plan(session, &mut report).await?;
+        let plan = check_change(session, &mut keys, &mut report).await?.plan;
         let session = &session.with_secrecy(plan.is_secret);
-        UnusedHooks::find(session, &keys.wanted, &plan, &mut report).await?;
-        let changes = list_new_values(&plan);
-        check_template_keys(session, &keys.wanted, &changes, &hooks).await?;
 
         if flags.render {
             let shows_values = !session.hides_values();
@@ -65,7 +62,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 session,
                 &flags.hooks_dir,
                 keys.wanted.api,
-                &changes,
+                &list_new_values(&plan),
                 shows_values,
             )
             .await?;

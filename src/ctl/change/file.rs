@@ -7,17 +7,16 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueHint};
 use serde_json::{Value, json};
 
-use super::hook_keys::HookGroups;
 use super::report::ChangeReport;
 use crate::api::Api;
 use crate::client::HistoryError;
-use crate::ctl::hook::ChangedHooks;
 use crate::ctl::mode::Mode;
 use crate::ctl::rollout::explain::to_line;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
 use crate::ctl::{Exit, GlobalOptions};
 use crate::fleet::history::{ChangeRefusal, KeyDiff, PlannedChange, WantedKeys};
+use crate::fleet::hook_keys::HookGroup;
 use crate::host::stderr;
 use crate::keys_file::KeysFile;
 use crate::util::plural::counted;
@@ -31,6 +30,8 @@ pub(super) struct KeysFileFlags {
         help = "Print the keys without their values, which may be secret. Also hides the output of a failed hook, and the request bodies of --debug."
     )]
     no_values: bool,
+    #[arg(long, help = "Refuse a change that has warnings, with exit status 4.")]
+    strict: bool,
 }
 
 pub(super) struct LoadedKeys<'a> {
@@ -71,14 +72,32 @@ impl LoadedKeys<'_> {
         self.flags.no_values || self.file.is_secret
     }
 
+    pub(super) fn is_strict(&self) -> bool {
+        self.flags.strict
+    }
+
+    /// Returns whether the file or its diff had a warning: of a hidden key, a dropped prefix, or a
+    /// key of another file.
+    pub(super) fn has_warnings(&self, plan: &PlannedChange) -> bool {
+        let takes_key = |diff: &KeyDiff| diff.other_file.is_some() && !diff.is_rewrite();
+        !self.file.list_warnings().is_empty()
+            || !plan.dropped_prefixes.is_empty()
+            || plan.keys.iter().any(takes_key)
+    }
+
+    /// Returns the file and the line in which the user has written `key`, or a line of its value.
+    pub(super) fn find_source(&self, key: &str, line: Option<usize>) -> Option<(PathBuf, usize)> {
+        self.file.find_source(&self.flags.file, key, line)
+    }
+
     /// Computes the change that the keys file would make, and describes it in `report`. The
-    /// description lists the changed keys, the prefixes that the file no longer contains, and the
-    /// hosts that run each changed hook.
+    /// description lists the changed keys, and the prefixes that the file no longer contains. Also
+    /// returns the prefixes of that keyspace from which hosts take hooks.
     pub(super) async fn plan(
         &mut self,
         session: &Session,
         report: &mut ChangeReport,
-    ) -> Result<(PlannedChange, ChangedHooks), Exit> {
+    ) -> Result<(PlannedChange, Vec<HookGroup>), Exit> {
         // Compare the keys before making any other request. `compare` retries during a leader
         // election, and gives the clearest error if the cluster refuses the change.
         let mut plan = self
@@ -86,8 +105,9 @@ impl LoadedKeys<'_> {
             .await
             .map_err(|error| self.explain(error))?;
 
-        let groups = HookGroups::fetch(session, self.wanted.api).await?;
-        self.wanted.hook_prefixes = groups.list_trusted_prefixes(&self.wanted);
+        let mut groups = session.client.fetch_hook_groups().await?;
+        groups.retain(|group| group.api == self.wanted.api);
+        self.wanted.hook_prefixes = list_trusted_prefixes(&groups, &self.wanted);
         // If the file defines hooks, compute the plan again. With `hook_prefixes` set, the plan can
         // also rewrite unchanged hook definitions, to give them the authenticated author that hosts
         // require.
@@ -111,8 +131,7 @@ impl LoadedKeys<'_> {
             report.add("droppedPrefixes", &text, json!(dropped))?;
         }
 
-        let hooks = groups.check(&self.wanted, &plan, no_values, report)?;
-        Ok((plan, hooks))
+        Ok((plan, groups))
     }
 
     async fn compare(&self, session: &Session) -> Result<PlannedChange, HistoryError> {
@@ -151,6 +170,17 @@ pub(super) fn list_new_values(plan: &PlannedChange) -> Vec<(&[u8], Option<&[u8]>
     plan.keys
         .iter()
         .map(|diff| (&*diff.key, diff.after.as_deref()))
+        .collect()
+}
+
+/// Lists the prefixes below which the keys file defines hooks that hosts will trust.
+fn list_trusted_prefixes(groups: &[HookGroup], wanted: &WantedKeys) -> Vec<String> {
+    groups
+        .iter()
+        .filter(|group| {
+            group.trusts_caller && wanted.keys.iter().any(|(key, _)| group.has_key(key))
+        })
+        .map(|group| group.prefix.clone())
         .collect()
 }
 

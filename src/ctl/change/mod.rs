@@ -1,6 +1,7 @@
 //! The commands `apply`, `diff` and `undo`, which make, preview and revert configuration changes.
 
 pub(super) mod apply;
+mod check;
 pub(super) mod diff;
 mod file;
 mod hook_keys;

@@ -11,7 +11,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::report::ChangeReport;
 use crate::client::RecordError;
 use crate::ctl::Exit;
-use crate::ctl::hook::ChangedHooks;
 use crate::ctl::rollout::explain::RESPONSE_TIMEOUT;
 use crate::ctl::rollout::{POLL_INTERVAL, WaitDeadline, print_progress};
 use crate::ctl::session::Session;
@@ -61,14 +60,14 @@ impl QueueWait {
         session: &Session,
         wanted: &WantedKeys,
         plan: &PlannedChange,
-        hooks: &ChangedHooks,
+        watched: &[String],
     ) -> Result<Option<ChangeQueue>, Exit> {
         let id = *self
             .job
             .get_or_insert_with(|| RandomState::new().hash_one(std::process::id()));
         let query = ChangeQueueQuery {
             api: wanted.api,
-            keys: list_affected_keys(wanted, plan, hooks),
+            keys: list_affected_keys(wanted, plan, watched),
             job: Some(QueuedJob {
                 id,
                 prefixes: wanted.prefixes.clone(),
@@ -219,15 +218,14 @@ impl QueueWait {
 fn list_affected_keys(
     wanted: &WantedKeys,
     plan: &PlannedChange,
-    hooks: &ChangedHooks,
+    watched: &[String],
 ) -> Vec<String> {
     if plan.keys.is_empty() {
         return wanted.prefixes.clone();
     }
 
     let changed = plan.keys.iter().map(|diff| diff.key.to_text().into_owned());
-    let watched = hooks.new.iter().flat_map(|hook| hook.inputs.keys.clone());
-    changed.chain(watched).collect()
+    changed.chain(watched.iter().cloned()).collect()
 }
 
 async fn fetch_queue(

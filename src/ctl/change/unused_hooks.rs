@@ -91,6 +91,10 @@ impl UnusedHooks {
         Ok(unused)
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+
     /// Runs the wait for a change that has been written, and fails if a hook is still unused.
     pub(super) async fn guard_wait(
         &mut self,

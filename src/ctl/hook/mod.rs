@@ -13,7 +13,6 @@ pub(super) mod hook_status;
 mod hook_write;
 mod key_hooks;
 pub(super) mod render;
-mod template_findings;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -29,7 +28,6 @@ use crate::agent::hook::{
 };
 pub(crate) use hook_changes::render_changes;
 use hook_service::{ConnectRetry, print_line, serve, to_exit};
-pub(crate) use template_findings::{ChangedHooks, ShownWarnings, check_template_keys};
 
 /// The default directory of hook files.
 pub(super) const DIRECTORY: &str = "/etc/etcd/hooks.d";

@@ -7,6 +7,7 @@ use hyper::body::Incoming;
 use hyper::header::{HeaderValue, ORIGIN};
 
 use crate::access::{Need, Principal};
+use crate::fleet::hook_keys::HostRight;
 use crate::fleet::report::{
     self, HEARTBEAT_HEADER, Heartbeat, ITEMS_BYTES_MAX, KNOWN, LIMIT_HEADER, RefusedHost, Report,
     Role, WANTED,
@@ -84,10 +85,17 @@ pub(crate) async fn list_unchecked_hooks(api: &ApiState, caller: &Principal) -> 
 }
 
 /// Returns the prefixes of hooks that the caller may read, with their hosts.
-pub(crate) async fn list_hook_groups(api: &ApiState, caller: &Principal) -> Reply {
+pub(crate) async fn list_hook_groups(
+    api: &ApiState,
+    caller: &Principal,
+    query: Option<&str>,
+) -> Reply {
+    let rights = HostRight::parse_all(query.unwrap_or_default());
     let reports = &api.administration.reports;
     reports.gather().await;
-    let groups = api.service.list_hook_groups(caller, reports);
+    let groups = api
+        .service
+        .list_hook_groups(caller, reports, rights.as_deref());
     reply::json(report::to_json(&groups))
 }
 

@@ -38,15 +38,17 @@ mod versions;
 
 use crate::util::digest;
 
-pub(crate) use commands::offline::{OfflineHost, render_offline};
+pub(crate) use commands::offline::{OfflineHost, build_tree, render_offline};
 pub(crate) use commands::once::{OnceError, write_once};
 pub(crate) use commands::preview::{KeyChange, Previewer};
-pub(crate) use commands::review::{Review, Severity, describe_error};
 pub(super) use keys::feed::Feeds;
 pub(super) use keys::prefix_watch::PrefixWatch;
-pub(crate) use keys::state::read_state;
+pub(crate) use keys::state::{read_part, read_state};
 pub(crate) use plan::StatePlan;
-pub(crate) use rendering::render::{check_templates, guess_type_mistakes};
+pub(crate) use rendering::render::{
+    PrepareError, check_templates, decode_template, describe_error, guess_type_mistakes,
+    name_inline_template,
+};
 pub(crate) use rendering::secrecy::SecretTemplates;
 pub(super) use run::{run, to_progress};
 pub(crate) use schedule::Wait;

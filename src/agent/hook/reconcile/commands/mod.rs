@@ -3,9 +3,7 @@
 //! - `once` writes a hook's files for `hook write`.
 //! - `offline` renders templates without a cluster, for `render`.
 //! - `preview` shows how a hook's files would change.
-//! - `review` checks a key change against the hosts' hooks, for `diff` and `apply`.
 
 pub(crate) mod offline;
 pub(crate) mod once;
 pub(crate) mod preview;
-pub(crate) mod review;

@@ -47,11 +47,7 @@ pub(crate) fn render_offline(
         .collect();
     let mut key_warnings = Warnings::default();
     let subjects = hook.subject().with_keys(&hook.more_keys);
-    let parts = subjects.iter().map(|subject| match subject.api {
-        Api::V2 => list_v2(subject, &keys),
-        Api::V3 => list_v3(subject, &keys, &mut key_warnings),
-    });
-    let tree = Arc::new(Tree::join(parts.collect()));
+    let tree = Arc::new(build_tree(&subjects, &keys, &mut key_warnings));
 
     let templates = Templates {
         hook_name: name,
@@ -86,6 +82,19 @@ pub(crate) fn render_offline(
         warnings.extend_from_slice(error.warnings());
     }
     OfflineRendering { texts, warnings }
+}
+
+/// Returns the snapshot that a hook on `subjects` would have if the store contained only `keys`.
+pub(crate) fn build_tree(
+    subjects: &[Subject],
+    keys: &[(&str, &[u8])],
+    warnings: &mut Warnings,
+) -> Tree {
+    let parts = subjects.iter().map(|subject| match subject.api {
+        Api::V2 => list_v2(subject, keys),
+        Api::V3 => list_v3(subject, keys, warnings),
+    });
+    Tree::join(parts.collect())
 }
 
 /// Reads a template without checking the file's owner and mode, because a git checkout is often

@@ -49,6 +49,14 @@ impl PrepareError {
         error.summary()
     }
 
+    /// Returns whether the cause is a type mistake, or an unknown filter, test or function.
+    pub(crate) fn is_template_mistake(&self) -> bool {
+        let Self::Render(SandboxError::Template(cause)) = self else {
+            return false;
+        };
+        cause.is_type_mistake || cause.is_unknown_name
+    }
+
     /// Returns the warnings that rendering produced before this error occurred.
     pub(crate) fn warnings(&self) -> &[String] {
         let Self::Render(SandboxError::Template(error)) = self else {
@@ -173,40 +181,30 @@ pub(crate) fn guess_type_mistakes(plan: &StatePlan) -> Vec<String> {
         .collect()
 }
 
-/// Validates a template that is stored in `key`, and returns its warnings.
-pub(crate) fn check_stored_template(
-    key: &str,
-    value: &[u8],
-    options: Options,
-) -> Result<Vec<String>, PrepareError> {
-    Ok(compile_one(
-        Task::Check,
-        key,
-        decode_template(key, value)?,
-        options,
-    )?)
+/// Returns the error message of a failed rendering. If `hides_source` is set, omits any detail that
+/// could quote the template.
+pub(crate) fn describe_error(error: &PrepareError, hides_source: bool) -> String {
+    let text = error.to_string();
+    let may_quote = matches!(error, PrepareError::Render(SandboxError::Template(_)))
+        && !error.is_template_mistake();
+
+    match text.split_once(": ") {
+        Some((place, _)) if hides_source && may_quote => {
+            format!("{place}: the reason is hidden, since it may quote a secret template")
+        }
+        Some(_) | None => text,
+    }
 }
 
 /// Compiles a template without rendering it, and fails on a syntax error or an exceeded limit.
 pub(crate) fn check_syntax(name: &str, text: &str) -> Result<(), SandboxError> {
-    compile_one(Task::CheckSyntax, name, text.to_owned(), Options::default()).map(drop)
-}
-
-fn compile_one(
-    task: Task,
-    name: &str,
-    text: String,
-    options: Options,
-) -> Result<Vec<String>, SandboxError> {
-    compile(
-        task,
-        vec![JobTemplate {
-            name: name.to_owned(),
-            text,
-            options,
-            environment: BTreeMap::new(),
-        }],
-    )
+    let template = JobTemplate {
+        name: name.to_owned(),
+        text: text.to_owned(),
+        options: Options::default(),
+        environment: BTreeMap::new(),
+    };
+    compile(Task::CheckSyntax, vec![template]).map(drop)
 }
 
 /// Compiles templates, and returns their warnings. Runs in the sandbox, because the compiler
@@ -225,7 +223,7 @@ pub(crate) fn compile(
 }
 
 /// Returns the name by which messages refer to an `inline` template.
-pub(super) fn name_inline_template(hook_name: &str, template: &Template) -> String {
+pub(crate) fn name_inline_template(hook_name: &str, template: &Template) -> String {
     format!("{hook_name} (template of {})", template.dest.display())
 }
 
@@ -234,7 +232,7 @@ fn is_in_key(template: &Template) -> bool {
 }
 
 /// Decodes a key's value with the same size limit and encoding rules as a template file.
-fn decode_template(key: &str, value: &[u8]) -> Result<String, PrepareError> {
+pub(crate) fn decode_template(key: &str, value: &[u8]) -> Result<String, PrepareError> {
     let text = user_file::read_bytes_from(value, user_file::SIZE_MAX).and_then(user_file::decode);
     text.map_err(|error| PrepareError::Unusable(key.to_owned(), error))
 }

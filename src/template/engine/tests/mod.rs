@@ -1,4 +1,5 @@
 mod functions;
+mod fuzz_tests;
 mod mistakes;
 mod vars;
 

@@ -75,6 +75,11 @@ def test_a_type_mistake_after_an_unreadable_secret_is_shown(site):
 
     assert site.run("diff", {"conf.j2": right, "skip": False}, status=DIFFERENT) == ""
 
+    # A failure is certain unless it depends on the secret.
+    assert "`wrokers`" in site.run("diff", {"conf.j2": secret + "{{ wrokers }}"}, "--strict", status=REFUSED)
+    uncertain = "{% set db = json(get('/secrets/app/db')) %}\n{{ db.password }}"
+    assert "note: " in site.run("diff", {"conf.j2": uncertain}, "--strict", status=DIFFERENT)
+
 
 def test_certain_failures_are_refused(site):
     good = {"conf.j2": "{{ workers * 2 }}", "all.yml": "workers: 4", "port": 80}

@@ -1,0 +1,143 @@
+"""Mistakes that `diff` and `apply` find in hooks from keys, and where they point. Needs root."""
+
+import json
+
+import pytest
+from fixture.hook_group import HOOKS, HookGroup
+from fixture.keys_file import DIFFERENT, PREFIX
+from fixture.processes import wait_for
+
+REFUSED = 4
+SECRET = "Zq7xK2vW"
+
+FILES = {
+    "site.yaml": """api: API
+keys:
+  /hooks/web:
+    app: !file hook.yaml
+  /config/app:
+    value: one
+    vars.yml: !file vars.yml
+    hosts/w1.yml: "port: 81"
+    conf: !file conf.j2
+    block: |
+      first
+      {{ port + 1 }}
+""",
+    "hook.yaml": """key: [/config/app, /config/vault]
+vars: [/config/app/vars.yml, "/config/app/hosts/${host}.yml"]
+templates:
+  - dest: SHARED/a
+    source-key: /config/app/conf
+  - dest: SHARED/b
+    source-key: /config/app/block
+  - dest: SHARED/c
+    mode: "0600"
+    inline: |
+      {{ get('/config/vault/password') }}
+      {{ get('/config/app/value') }} {{ port }}
+command: echo started
+verify: "true"
+services: []
+on-failure: rollback
+rollout: {at-once: 1}
+healthy-for: 0
+wait: {min: 0}
+""",
+    "vars.yml": "port: 80\nname: web\n",
+    "conf.j2": "first\n{{ name }}\n",
+}
+
+# The text to replace, its replacement, and the place and some words of the only warning.
+MISTAKES = [
+    ("{{ name }}", "{{ nmae }}", "conf.j2:2", "`nmae`"),
+    ("port + 1", "prot", "site.yaml:12", "`prot`"),
+    ("{{ port }}", "{{ port }", "hook.yaml:12", "syntax error"),
+    ("value: one", r'value: "a\nb"', "hook.yaml:12", "safe"),
+    ("app/conf", "app/cnof", "hook.yaml:5", "/config/app/cnof has no value"),
+    ("/config/vault]", "/config/vault, /private]", "hook.yaml:1", "w1 may not read /private"),
+    ("services: []", "services: [web]", "hook.yaml:15", "matches no announcer on w1"),
+    ("w1.yml", "w1.yaml", "site.yaml:8", "no host reads"),
+    ("w1.yml", "w1.example.test.yml", "site.yaml:8", "no host reads"),
+    ("name: web", "name: ENC[AES256_GCM,data:YQ==,iv:YQ==,tag:YQ==,type:str]", "vars.yml:2", "sops"),
+    ("first\n{{ name }}", "$ANSIBLE_VAULT;1.1;AES256\n6162", "conf.j2:1", "ansible-vault"),
+    ("echo started", "echo {{ port }}", "hook.yaml:13", "braces stay literal"),
+    ("SHARED/b", "SHARED/${host}", "hook.yaml:6", "placeholder"),
+    ("on-failure: rollback", "", "hook.yaml:14", "add `on-failure: rollback`"),
+    ("0600", "0644", "hook.yaml:9", "world-readable"),
+    ("{{ name }}", "{{ ls('/config/vault')[0].value }}", "hook.yaml:4", "secret /config/vault/password"),
+]
+
+
+class Site(HookGroup):
+    def __init__(self, programs, processes, api):
+        super().__init__(programs, processes, api)
+        self.ctl(*(["v3", "put"] if api == "v3" else ["set"]), "--secret", "/config/vault/password", stdin=SECRET)
+
+    def edit(self, old="", new=""):
+        for name, text in FILES.items():
+            edited = text.replace(old, new).replace("API", self.api).replace("SHARED", str(self.shared))
+            self.file.with_name(name).write_text(edited)
+        return self.file
+
+    def review(self, file, *options, status=DIFFERENT):
+        """Return the lines of stderr, with paths that are relative to the checkout."""
+        done = self.attempt("diff", file, *options)
+        assert done.returncode == status and SECRET not in done.stderr, done
+        return done.stderr.replace(f"{file.parent}/", "").splitlines()
+
+
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_each_mistake_gets_one_warning_at_its_line(programs, processes, api):
+    site = Site(programs, processes, api)
+
+    missed = []
+    for old, new, place, words in MISTAKES:
+        lines = site.review(site.edit(old, new))
+        if len(lines) != 1 or not lines[0].startswith(f"{place}: warning: ") or words not in lines[0]:
+            missed.append(f"{new}: {lines}")
+    assert not missed, "\n".join(missed)
+
+    refused = site.attempt("-o", "json", "apply", site.edit("{{ port }}", "{{ port + 'a' }}"), "--strict")
+    [finding] = json.loads(refused.stdout)["findings"]
+    assert (finding["severity"], finding["file"], finding["line"]) == ("warning", f"{site.file.parent}/hook.yaml", 12)
+    assert refused.returncode == REFUSED and site.list_changes() == []
+
+    assert "not UTF-8" in site.review(site.edit("value: one", "value: !!binary /w=="), "--strict", status=REFUSED)[0]
+    assert "conf.j2:2: " in site.review(site.edit("{{ name }}", "{% if %}"), status=REFUSED)[0]
+    assert "hook.yaml:13: " in site.review(site.edit("command:", "comand:"), status=REFUSED)[0]
+    assert site.review(site.edit(), "--strict") == []
+
+    # One failure does not hide those of the other templates.
+    places = [line.split(": ")[0] for line in site.review(site.edit("{{ port", "{{ prot"))]
+    assert places == ["site.yaml:12", "hook.yaml:12"]
+
+    [hidden] = site.review(site.edit("{{ port }}", f"{{{{ 1 | {SECRET} }}}}"), "--no-values")
+    assert hidden.startswith("hook.yaml:12: warning: ")
+
+
+def test_a_change_is_checked_against_the_hooks_of_another_file(programs, processes):
+    site = Site(programs, processes, "v2")
+    site.ctl("apply", site.edit(), "--strict", "--wait")
+
+    other = site.file.with_name("other.yaml")
+    other.write_text(f'keys:\n  /config/vault:\n    password: "{SECRET}\\n{SECRET}"\n')
+    [line] = wait_for(lambda: site.review(other), "the host reports the hook", interval=0.3)
+    assert line.startswith("other.yaml:3: warning: ") and f"template of {site.shared}/c" in line
+
+    other.write_text(f"keys:\n  {HOOKS}:\n    log: '{{key: {PREFIX}, command: date}}'\n")
+    line, _ = site.review(other, "--strict", status=REFUSED)
+    assert line.startswith(f"other.yaml:2: warning: this removes the hook {HOOKS}/app of checkout/site.yaml")
+
+
+def test_the_grant_that_a_warning_names_removes_it(programs, processes):
+    site = Site(programs, processes, "v2")
+    site.ctl("role", "revoke", "worker", "--path", "/services/*", "--write")
+    file = site.edit("SHARED/a", "SHARED/announce.d/api.conf")
+
+    [line] = site.review(file)
+    assert line.startswith("hook.yaml:4: warning: w1 may not write ")
+    assert line.endswith("role grant ROLE --path '/services/api/${host}' --readwrite")
+
+    site.ctl("role", "grant", "worker", "--path", "/services/api/${host}", "--readwrite")
+    assert site.review(file) == []

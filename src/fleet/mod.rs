@@ -3,7 +3,7 @@
 
 pub(crate) mod history;
 pub(crate) mod hook_keys;
-mod hook_source;
+pub(crate) mod hook_source;
 pub(crate) mod renewal;
 pub(crate) mod report;
 pub(crate) mod rollout;

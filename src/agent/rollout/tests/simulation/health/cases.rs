@@ -11,6 +11,7 @@ use crate::fleet::rollout::coordinator::rules::{REMOVED, Rule};
 /// The situations other than the events that the runs must reach. Each check names the cases that no allowance covers.
 const SITUATIONS: &[&str] = &[
     "commit condition fails",
+    "edit of a hook during its rollback",
     "judged: change beside a down host",
     "judged: concurrent turns",
     "judged: death in a turn",
@@ -44,6 +45,7 @@ const SITUATIONS: &[&str] = &[
     "primary moves",
     "raise during a turn",
     "reordered report",
+    "repair of files",
     "rollback past passed files",
     "slow commit",
     "success without a host",
@@ -53,6 +55,7 @@ const SITUATIONS: &[&str] = &[
     "superseded: reverted",
     "turn of an older agent",
     "undo of a bad change",
+    "undo of a hook's edit",
     "value that changes no file",
     "wait: canary",
     "wait: failing follower",
@@ -149,6 +152,7 @@ fn each_defect_of_outcomes_breaks_its_promise() {
         (Defect::IgnoresUndoFlag, Promise::UndoesLoneBadChange),
         (Defect::ForgetsOutcomes, Promise::KeepsOutcome),
         (Defect::FreezesProgress, Promise::DecidesOutcome),
+        (Defect::HidesRollbacks, Promise::FinishesRollback),
         (Defect::IgnoresPause, Promise::RespectsPause),
     ] {
         let is_noticed = (0..SEEDS).any(|seed| {

@@ -59,6 +59,10 @@ pub(super) struct Deployment {
     pub(super) names_services: bool,
     /// The key that the hook watches, but that its template does not use.
     pub(super) unused_key: Option<usize>,
+    /// Whether one of its keys defines the hook. Each value of that key has another template and command.
+    pub(super) is_from_key: bool,
+    /// The version of a local hook's command. All versions work alike.
+    pub(super) command: usize,
     pub(super) at_once: u32,
     pub(super) has_verify: bool,
     pub(super) rolls_back: bool,
@@ -133,6 +137,8 @@ impl Deployment {
             service,
             names_services: random.permille(600),
             unused_key: random.permille(300).then_some(1),
+            is_from_key: false,
+            command: 0,
             at_once: *random.pick(&[1, 1, 2, 3]),
             // No announcer shows the failure of a replica, or of a hook without a service.
             has_verify: random.permille(700) || matches!(service, None | Some(Service::Database)),

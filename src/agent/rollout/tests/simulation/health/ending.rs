@@ -108,6 +108,14 @@ impl World {
 
     /// Applies one change to the healthy fleet while leaders come and go. A good one must succeed, and a bad one must be undone.
     fn apply_lone_change(&mut self) -> Result<(), Violation> {
+        // An edited command first runs with the next value, so that value would not be alone.
+        if self.deployments[0].command > 0 {
+            let value = self.create_value(Quality::default());
+            self.write_key(0, 0, value, Command::Apply);
+            self.await_completion(None)?;
+            self.await_outcomes()?;
+        }
+
         self.run_for(self.redundancy_delay() + 10 * SECOND)?;
         let has_plain_hook = self.hosts.iter().any(|host| host.plain_hook.is_some());
         let quality = match self.random.below(5) {
@@ -116,7 +124,8 @@ impl World {
             _ => self.deployments[0].draw_mistake(&mut self.random).into(),
         };
         let value = self.create_value(quality);
-        self.write_key(0, 0, value, Command::ApplyWithUndo);
+        let key = self.draw_job_key(0);
+        self.write_key(0, key, value, Command::ApplyWithUndo);
         let id = self.keys.writes.len() as u64;
 
         self.has_faults = true;
@@ -320,6 +329,7 @@ impl World {
             let wanted = self.deployments[hook.deployment].config;
             wanted.is_good()
                 && hook.files == Some(wanted)
+                && !hook.has_lost_files
                 && hook
                     .instance
                     .is_none_or(|id| self.instances[id].config == wanted)

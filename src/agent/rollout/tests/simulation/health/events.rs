@@ -6,7 +6,7 @@ use super::checks::{ChangeHistories, Violation};
 use super::cluster::Sender;
 use super::config::{Effect, Version};
 use super::hosts::Reboot;
-use super::keys::{Keys, Quality};
+use super::keys::{Command, DEFINITION_KEY, Keys, Quality};
 use super::services::Process;
 use super::{Defect, Millis, Rules, SECOND, World};
 use crate::fleet::rollout::{Cause, Change, FleetRequest};
@@ -32,7 +32,7 @@ pub(super) const CHANGES: [Event; 4] = [
     }),
 ];
 
-pub(super) const DISTURBANCES: [Event; 31] = [
+pub(super) const DISTURBANCES: [Event; 33] = [
     ("undo", |world, _| world.undo_recent_change()),
     ("rerun of a killed job", |world, _| world.rerun_killed_job()),
     ("overlapping changes", |world, victim| {
@@ -55,6 +55,8 @@ pub(super) const DISTURBANCES: [Event; 31] = [
         }
     }),
     ("edited hook", World::edit_randomly),
+    ("edited command", World::edit_command),
+    ("lost files", World::remove_files),
     ("dead host", |world, victim| {
         world.power_off(victim.host, victim.until)
     }),
@@ -277,7 +279,35 @@ impl World {
     fn edit_randomly(&mut self, victim: &Victim) {
         let mistake = self.deployments[victim.deployment].draw_mistake(&mut self.random);
         let effect = *self.random.pick(&[Effect::Good, mistake]);
-        self.edit(victim.deployment, effect);
+        if self.deployments[victim.deployment].is_from_key {
+            let value = self.create_value(effect.into());
+            self.write_key(
+                victim.deployment,
+                DEFINITION_KEY,
+                value,
+                Command::ApplyWithUndo,
+            );
+        } else {
+            self.edit(victim.deployment, effect);
+        }
+    }
+
+    /// Edits the command of a local hook on all hosts. No file changes, so no host runs it yet.
+    fn edit_command(&mut self, victim: &Victim) {
+        if !self.deployments[victim.deployment].is_from_key {
+            self.deployments[victim.deployment].command += 1;
+            self.note_edited_command(victim.deployment);
+            self.notify_hooks(victim.deployment, 5 * SECOND);
+        }
+    }
+
+    /// Removes the files of an idle hook. Its service has read them, and keeps running.
+    fn remove_files(&mut self, victim: &Victim) {
+        let hook = &mut self.hooks[victim.hook];
+        if hook.good.is_some() && hook.trial.is_none() && !hook.is_command_pending {
+            hook.has_lost_files = true;
+            hook.reads_at.get_or_insert(self.now);
+        }
     }
 
     /// Leaves the cluster without a leader. Afterwards, the hosts do not all reconnect at once.

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use super::cluster::Sender;
 use super::config::Config;
+use super::edits::Loader;
 use super::hosts::Release;
+use super::keys::DEFINITION_KEY;
 use super::turns::RunningTurn;
 use super::{Millis, SECOND, World};
 use crate::agent::rollout::deployer::{
@@ -25,6 +27,9 @@ pub(super) struct Hook {
     /// The instance that its command restarts.
     pub(super) instance: Option<usize>,
     pub(super) files: Option<Config>,
+    /// Whether another program has removed those files.
+    pub(super) has_lost_files: bool,
+    pub(super) loader: Loader,
     /// The last files that passed.
     pub(super) good: Option<Config>,
     /// The files before those, while they may be the last that succeeded on the whole rollout.
@@ -45,6 +50,8 @@ pub(super) struct Hook {
     pub(super) starts_at: Millis,
     /// The time at which it notices changed keys or an edited file.
     pub(super) reads_at: Option<Millis>,
+    /// Whether it has read the keys since its start.
+    pub(super) has_read_keys: bool,
     pub(super) wanted: Config,
     pub(super) index: u64,
     pub(super) trial: Option<Box<Trial>>,
@@ -79,6 +86,7 @@ impl Hook {
 
     pub(super) fn install(&mut self, files: Option<Config>) {
         self.files = files;
+        self.has_lost_files = false;
         self.is_command_pending = true;
         self.has_run_rollback = false;
     }
@@ -103,6 +111,7 @@ impl World {
             self.start_hook(id);
         }
 
+        self.advance_loader(id);
         self.advance_turn(id);
         let hook = &mut self.hooks[id];
         if hook
@@ -166,6 +175,8 @@ impl World {
             && let Some(value) = history
                 .iter()
                 .find(|value| value.number.to_string() == view.state)
+            && (!self.deployments[hook.deployment].is_from_key
+                || value.keys[DEFINITION_KEY] == hook.loader.running)
         {
             hook.wanted.value = *value;
             hook.index = view.index;
@@ -196,10 +207,14 @@ impl World {
         self.adopt_equal_files(id);
         self.describe_hook(id);
 
+        let command = self.digest_local_command(id);
         let hook = &mut self.hooks[id];
-        let view = hook.wanted.to_view(hook.index);
+        let mut view = hook.wanted.to_view(hook.index);
+        view.content += &command;
         let comparison = Comparison {
-            is_current: hook.files == Some(hook.wanted) && !hook.is_command_pending,
+            is_current: hook.files == Some(hook.wanted)
+                && !hook.is_command_pending
+                && !hook.has_lost_files,
             is_new: hook.files.is_none(),
             can_roll_back: self.deployments[hook.deployment].rolls_back && hook.good.is_some(),
             // No simulated service works without its files.
@@ -214,11 +229,31 @@ impl World {
             is_command_pending: hook.is_command_pending,
             has_never_passed: hook.good.is_none(),
             has_services: !hook.owed.is_empty(),
-            has_missing_file: hook.files.is_none(),
-            has_intact_files: true,
+            has_previous_version: self.has_previous_version(id),
+            has_missing_file: hook.files.is_none() || hook.has_lost_files,
+            has_intact_files: !hook.has_lost_files,
+            stop: hook.loader.stop,
             has_outage: !self.is_connected(hook.host),
             ..HostFacts::default()
         }
+    }
+
+    /// Returns whether a hook from a key runs another version than that of its last good files.
+    pub(super) fn has_previous_version(&self, id: usize) -> bool {
+        let hook = &self.hooks[id];
+        self.deployments[hook.deployment].is_from_key
+            && hook
+                .good
+                .is_some_and(|good| good.value.keys[DEFINITION_KEY] != hook.loader.running)
+    }
+
+    /// Returns what the edits of a local command add to the hook's digests.
+    fn digest_local_command(&self, id: usize) -> String {
+        let hook = &self.hooks[id];
+        if self.deployments[hook.deployment].is_from_key {
+            return String::new();
+        }
+        "'".repeat(hook.loader.running)
     }
 
     fn describe_hook(&mut self, id: usize) {
@@ -229,7 +264,8 @@ impl World {
             .map(|service| service.name().to_owned());
 
         let facts = HookFacts {
-            file: hook.wanted.file.number.to_string(),
+            keys: self.deployments[hook.deployment].list_watched_keys(),
+            file: hook.wanted.file.number.to_string() + &self.digest_local_command(id),
             has_never_passed: hook.good.is_none(),
             affected: self.names_services(id).then(|| Vec::from_iter(names)),
             ..HookFacts::default()
@@ -237,7 +273,11 @@ impl World {
         self.hooks[id].deployer().describe(facts, false, now);
     }
 
-    fn start_hook(&mut self, id: usize) {
+    pub(super) fn start_hook(&mut self, id: usize) {
+        let loader = &mut self.hooks[id].loader;
+        let is_edit = loader.stop.take().is_some();
+        loader.running = loader.stored;
+
         let facts = self.gather_facts(id);
         let deployment = &self.deployments[self.hooks[id].deployment];
         let settings = Settings {
@@ -246,13 +286,15 @@ impl World {
                 recursive: true,
             },
             definition: Definition {
+                commands: self.digest_local_command(id),
                 has_verify: deployment.has_verify,
                 rolls_back: deployment.rolls_back,
                 ..Definition::default()
             },
             withholds: self.names_services(id),
             healthy_for: deployment.healthy_for.map(Duration::from_millis),
-            ..Settings::default()
+            is_from_key: deployment.is_from_key,
+            needs_first_turn: deployment.is_from_key && is_edit,
         };
 
         let hook = &mut self.hooks[id];
@@ -267,6 +309,7 @@ impl World {
         ));
 
         hook.reported = HookProgress::default();
+        hook.has_read_keys = false;
         hook.reads_at = Some(self.now);
         self.describe_hook(id);
     }
@@ -279,7 +322,8 @@ impl World {
         }
 
         let hook = &mut self.hooks[id];
-        if hook.reads_at.is_some_and(|time| time <= self.now) {
+        if hook.loader.stop.is_none() && hook.reads_at.is_some_and(|time| time <= self.now) {
+            hook.has_read_keys = true;
             hook.reads_at = None;
             hook.wanted = self.deployments[hook.deployment].config;
             hook.index = self.deployments[hook.deployment].index;
@@ -327,13 +371,17 @@ impl World {
                     self.hooks[id].deployer().probed(Some(probe), now);
                 }
                 Task::Wait(_) => return,
-                Task::TestVerify
-                | Task::CompareFiles
-                | Task::RestoreFiles
-                | Task::RewriteFiles
-                | Task::Exit => {
-                    panic!("nothing has called for {task:?}")
+                Task::Exit => return self.restart_hook(id),
+
+                Task::CompareFiles => deployer.compared(hook.has_lost_files),
+                Task::RewriteFiles if hook.files != Some(hook.wanted) => deployer.restored(false),
+                Task::RestoreFiles | Task::RewriteFiles => {
+                    deployer.restored(true);
+                    hook.has_lost_files = false;
+                    hook.reads_at.get_or_insert(self.now);
+                    self.count("repair of files");
                 }
+                Task::TestVerify => panic!("no event edits verify"),
             }
         }
     }

@@ -9,6 +9,9 @@ use crate::fleet::rollout::tests::key_log::KeyLog;
 
 pub(super) const KEYS_PER_HOOK: usize = 3;
 
+/// The position of the tracked key that defines the hook, if the hook comes from a key.
+pub(super) const DEFINITION_KEY: usize = 1;
+
 /// The position of the untracked key, which follows the tracked ones.
 pub(super) const UNTRACKED_KEY: usize = 2;
 
@@ -83,6 +86,15 @@ impl World {
         self.write_key(deployment, key, value, command);
     }
 
+    /// Draws the key that a job changes: a value, or the definition of a hook from a key.
+    pub(super) fn draw_job_key(&mut self, deployment: usize) -> usize {
+        if self.deployments[deployment].is_from_key && self.random.permille(600) {
+            DEFINITION_KEY
+        } else {
+            0
+        }
+    }
+
     pub(super) fn create_value(&mut self, quality: Quality) -> usize {
         self.qualities.push(quality);
         self.qualities.len() - 1
@@ -106,7 +118,7 @@ impl World {
 
         let since = self.last_index();
         let group = &self.deployments[deployment].group;
-        let name = format!("{}/{key}", group.key);
+        let name = self.deployments[deployment].name_key(key);
         if key != UNTRACKED_KEY {
             let change = KeyChange {
                 api: group.api,
@@ -160,6 +172,9 @@ impl World {
         let is_current = self.read_key(write.deployment, write.key) == write.after;
         if is_current {
             self.write_key(write.deployment, write.key, write.before, Command::Undo(id));
+            if self.deployments[write.deployment].is_from_key && write.key == DEFINITION_KEY {
+                self.count("undo of a hook's edit");
+            }
         }
         is_current
     }
@@ -191,7 +206,8 @@ impl World {
 
         if let Some((deployment, quality)) = self.pipeline.pop() {
             let value = self.create_value(quality);
-            self.write_key(deployment, 0, value, Command::ApplyWithUndo);
+            let key = self.draw_job_key(deployment);
+            self.write_key(deployment, key, value, Command::ApplyWithUndo);
         }
     }
 

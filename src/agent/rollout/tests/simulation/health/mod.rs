@@ -13,6 +13,7 @@ mod cases;
 mod checks;
 mod cluster;
 mod config;
+mod edits;
 mod ending;
 mod events;
 mod hooks;
@@ -63,7 +64,7 @@ enum Rules {
     Version5,
 }
 
-/// A defect that a test plants around the coordinator, to show that the checks notice it.
+/// A defect that a test plants around the real code, to show that the checks notice it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Defect {
     HidesPlainHooks,
@@ -74,6 +75,8 @@ enum Defect {
     /// A new leader decides all outcomes again.
     ForgetsOutcomes,
     IgnoresPause,
+    /// The hook service does not learn that a hook is rolling back.
+    HidesRollbacks,
 }
 
 struct World {
@@ -171,6 +174,13 @@ impl World {
             _ => &[Release::Current],
         };
 
+        let supports_key_hooks =
+            releases == [Release::Current] && self.cluster.replica.version() >= 6;
+        if supports_key_hooks && self.random.permille(300) {
+            self.deployments[0].is_from_key = true;
+            self.deployments[0].unused_key = None;
+        }
+
         for number in 0..*self.random.pick(&[2, 2, 2, 3, 3, 3, 4, 5]) {
             let release = *self.random.pick(releases);
             let is_new = number >= 2 && self.random.permille(120);
@@ -212,7 +222,9 @@ impl World {
         } else {
             0
         };
-        let has_plain_hook = release == Release::Current && self.random.permille(300);
+        let has_plain_hook = release == Release::Current
+            && !self.deployments[0].is_from_key
+            && self.random.permille(300);
         self.hosts.push(Host {
             name: format!("h{host}"),
             release,

@@ -1,12 +1,16 @@
 //! The progress of the hooks in the reports of their hosts.
 
+use super::edits::HOOKS_PREFIX;
 use super::hosts::Release;
+use super::keys::DEFINITION_KEY;
 use super::{Defect, World};
+use crate::fleet::hook_source::HookSource;
 use crate::fleet::rollout::coordinator::{ReportedHook, SILENCE};
 use crate::fleet::rollout::{Group, HookProgress, KeyScope};
 
 impl World {
-    /// Lists the progress of a host's hooks, without their keys. The hook without `rollout` comes last.
+    /// Lists the progress of a host's hooks, without their keys. The last entry may be the hook
+    /// without `rollout`, or the loader of hooks from keys.
     pub(super) fn list_progress(&self, host: usize) -> Vec<HookProgress> {
         let host = &self.hosts[host];
         if host.release != Release::Current {
@@ -25,10 +29,16 @@ impl World {
                 Some(_) | None => list.push(hook.reported.clone()),
             }
         }
+        if self.deployments[0].is_from_key {
+            list.push(HookProgress {
+                applied: self.hooks[host.hooks.start].loader.index,
+                ..HookProgress::default()
+            });
+        }
         list
     }
 
-    pub(super) fn receive_progress(&mut self, host: usize, list: Vec<HookProgress>) {
+    pub(super) fn receive_progress(&mut self, host: usize, mut list: Vec<HookProgress>) {
         let host = &mut self.hosts[host];
         let reports = &mut self.cluster.hook_reports.hosts;
         if host.received_progress == list && reports.contains_key(&host.name) {
@@ -37,6 +47,22 @@ impl World {
         host.received_progress.clone_from(&list);
 
         let report = reports.entry(host.name.clone()).or_default();
+        let first = &self.deployments[0];
+        if first.is_from_key
+            && let Some(loader) = list.pop()
+        {
+            report.is_source_trusted = true;
+            report.source = Some(HookSource {
+                api: first.group.api,
+                prefixes: vec![HOOKS_PREFIX.to_owned()],
+                index: loader.applied,
+                ..HookSource::default()
+            });
+            report
+                .hook_keys
+                .insert(first.group.hook.clone(), first.name_key(DEFINITION_KEY));
+        }
+
         for (number, mut progress) in list.into_iter().enumerate() {
             let group = match self.deployments.get(number) {
                 Some(deployment) => deployment.group.clone(),
@@ -48,7 +74,11 @@ impl World {
             progress.has_rollout = number < self.deployments.len();
             progress.scope = KeyScope {
                 api: group.api,
-                keys: vec![group.key.clone()],
+                keys: self
+                    .deployments
+                    .get(number)
+                    .unwrap_or(first)
+                    .list_watched_keys(),
                 recursive: true,
             };
             report.hooks.insert(

@@ -57,6 +57,7 @@ impl World {
     }
 
     fn run_step(&mut self, id: usize, step: Step, trial: &mut Trial) -> Result<(), Fault> {
+        let is_new_version = self.has_previous_version(id);
         let hook = &mut self.hooks[id];
         match step {
             Step::NoteServices => self.note_owed_services(id),
@@ -75,6 +76,7 @@ impl World {
 
             Step::Withdraw => self.begin_turn(id, trial),
             Step::Replace => hook.install(Some(hook.wanted)),
+            Step::Commit if is_new_version => hook.commit(None),
             Step::Commit => hook.commit(hook.earlier.or(hook.good)),
 
             Step::MarkPending => hook.is_command_pending = true,
@@ -101,11 +103,18 @@ impl World {
             hook.has_run_rollback = result.is_err() && trial.findings.is_after_command;
         }
 
+        if result.is_ok() {
+            self.note_passed_command(id);
+        }
+
+        let hook = &mut self.hooks[id];
         if let Some(outcome) = hook.deployer().finish(trial, result, &facts, now) {
             end_attempt(&mut hook.reported, hook.index, &outcome);
             self.check_outcome(id, &outcome);
         }
-        self.show_target(id);
+        if self.hooks[id].has_read_keys {
+            self.show_target(id);
+        }
     }
 
     fn has_recovered(&self, id: usize) -> bool {

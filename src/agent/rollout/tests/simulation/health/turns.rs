@@ -225,6 +225,7 @@ impl World {
             arrival: None,
             is_cluster_down: !is_connected && release == Release::Current,
             has_newer_files: has_other_value
+                && self.deployments[hook.deployment].definition() == hook.loader.running
                 && is_connected
                 && hook
                     .trial

@@ -5,6 +5,7 @@ use super::super::config::{Config, Version};
 use super::super::keys::Write;
 use super::Judge;
 use super::allowances::STEP_INTERVAL;
+use super::history::Period;
 use crate::agent::rollout::Outcome;
 
 /// The attempts of one hook on one host.
@@ -14,6 +15,8 @@ pub(super) struct Attempts {
     pub(super) proven_index: u64,
     /// The hook file of that success.
     pub(super) proven_file: Option<Version>,
+    /// The version of the local command that has last passed, in a change or in a rollback.
+    pub(super) passed_command: usize,
     /// The failed attempts and the faults of the host's services since then.
     pub(super) failures: Vec<Failure>,
     /// The index of the last bad value that has failed while the host was healthy.
@@ -97,6 +100,26 @@ impl World {
         }
     }
 
+    pub(crate) fn note_edited_command(&mut self, deployment: usize) {
+        self.judge.deployments[deployment].settled = Period::default();
+        for host in &self.hosts {
+            self.judge.attempts[host.hooks.start + deployment].proven_file = None;
+        }
+    }
+
+    /// Records that a hook's command has passed. An edited command stays a suspect for the failures
+    /// of that turn.
+    pub(crate) fn note_passed_command(&mut self, id: usize) {
+        let hook = &self.hooks[id];
+        let attempts = &mut self.judge.attempts[id];
+        if !self.deployments[hook.deployment].is_from_key
+            && attempts.passed_command != hook.loader.running
+        {
+            attempts.passed_command = hook.loader.running;
+            attempts.proven_file = None;
+        }
+    }
+
     pub(super) fn note_failed_attempt(&mut self, id: usize) {
         let hook = &self.hooks[id];
         self.judge.attempts[id].fail(hook.index, hook.wanted);
@@ -166,6 +189,7 @@ impl World {
             let proven = Attempts {
                 proven_index: deployment.index,
                 proven_file: Some(config.file),
+                passed_command: self.judge.attempts[host.hooks.start + number].passed_command,
                 files_index: deployment.index,
                 ..Attempts::default()
             };

@@ -4,6 +4,7 @@ use super::super::World;
 use super::super::config::{Effect, Service};
 use super::Promise;
 use super::history::Grant;
+use crate::agent::rollout::deployer::TrialKind;
 
 impl World {
     /// Judges the moment at which a hook's command stops its service.
@@ -16,6 +17,23 @@ impl World {
         history.restarted_at = self.now;
         if self.instances[instance].cannot_restart_until > self.now {
             history.failed_start_at = self.now;
+        }
+    }
+
+    /// Judges the moment at which the next version of a hook interrupts a turn.
+    pub(crate) fn check_interruption(&mut self, id: usize) {
+        let hook = &self.hooks[id];
+        let is_rollback = hook
+            .trial
+            .as_ref()
+            .is_some_and(|trial| trial.kind == TrialKind::Rollback);
+        let is_first = self.judge.grants[id].rollbacks == 1;
+
+        if is_rollback && is_first && self.deployments[hook.deployment].is_from_key {
+            self.fail(
+                Promise::FinishesRollback,
+                format!("an edit interrupts the rollback of h{}", hook.host),
+            );
         }
     }
 

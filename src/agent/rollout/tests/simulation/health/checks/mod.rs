@@ -51,6 +51,8 @@ pub(super) enum Promise {
     UndoesLoneBadChange,
     /// The reason for which an undo is refused is true.
     RefusesUndoTruly,
+    /// No edit of a hook's key interrupts the rollback of a failed change.
+    FinishesRollback,
     /// An outcome is final.
     KeepsOutcome,
     /// Every change gets an outcome once the faults stop.

@@ -98,7 +98,8 @@ impl World {
 
     fn has_untried_file(&self, write: Write, host: usize) -> bool {
         let attempts = &self.judge.attempts[self.hosts[host].hooks.start + write.deployment];
-        attempts.proven_file != Some(self.deployments[write.deployment].config.file)
+        attempts.passed_command != self.deployments[write.deployment].command
+            || attempts.proven_file != Some(self.deployments[write.deployment].config.file)
     }
 
     fn find_untracked_write(&self, deployment: usize) -> Option<u64> {

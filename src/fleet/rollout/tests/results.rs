@@ -1,7 +1,7 @@
 //! Outcomes and waits while a host's report is older or newer than its steps.
 
 use super::site::*;
-use crate::fleet::rollout::coordinator::{FleetHooks, ReportedHook};
+use crate::fleet::rollout::coordinator::{FleetHooks, KeyChange, ReportedHook};
 use crate::fleet::rollout::progress::HookFailure;
 
 impl Site {
@@ -124,4 +124,23 @@ fn a_change_waits_for_the_retry_that_a_resume_allows() {
     site.wait(10);
     site.update("a", 3);
     assert_eq!(site.outcome(change), "succeeded");
+}
+
+#[test]
+fn a_change_that_is_repeated_before_any_host_sees_its_undo_is_undone_again() {
+    let mut site = Site::new(6, "a b");
+    let first = site.write("port", 2);
+    site.fail("a", 2, Phase::RolledBack);
+
+    let app = group("app");
+    let undo = KeyChange {
+        api: app.api,
+        since: 2,
+        undoes: Some(first),
+        ..KeyChange::default()
+    };
+    site.history.append(undo, &format!("{}/port", app.key), 0);
+    let second = site.write("port", 4);
+    assert_eq!(site.ask("a", (4, "2")), HALTED);
+    assert_eq!(site.undone, [first, second]);
 }

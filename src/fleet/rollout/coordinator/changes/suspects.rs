@@ -84,15 +84,7 @@ impl<'a> Incident<'a> {
             rollout.succeeded_index()
         };
 
-        let mut index = halt.view.index;
-        if let Some((_, participant)) = hook.registered
-            && hook.hook_key().is_some()
-            && participant.has_failed_with(&halt.view)
-        {
-            // Use the host's latest failure if it is newer than the halt. That happens if the hook
-            // was deleted, was recreated, and failed again with the same values.
-            index = index.max(participant.view.index);
-        }
+        let index = find_last_failed_index(&hook, halt);
 
         Self {
             hook,
@@ -265,6 +257,33 @@ impl<'a> Incident<'a> {
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }
+}
+
+/// Returns the newest store index at which the host of `halt` is stuck with the halted values.
+///
+/// That can be newer than the halt, because a halt ends only once a host sees other values. No host
+/// may see them if a job repeats a change right after its undo, or if the hook is deleted and recreated.
+fn find_last_failed_index(hook: &KnownHook<'_>, halt: &Halt) -> u64 {
+    let Some((_, participant)) = hook.registered else {
+        return halt.view.index;
+    };
+    let mut index = halt.view.index;
+
+    let is_active = halt.fixed_at.is_none();
+    let is_retrying = participant.keeps_failing() && participant.view.is_like(&halt.view);
+    let has_failed = participant.has_failed_with(&halt.view) || is_retrying;
+    if has_failed && (is_active || hook.hook_key().is_some()) {
+        index = index.max(participant.view.index);
+    }
+
+    if let Some(wanted) = participant.wanted()
+        && is_active
+        && wanted.is_like(&halt.view)
+        && !halt.exempts(hook.host, wanted)
+    {
+        index = index.max(wanted.index);
+    }
+    index
 }
 
 impl Inquiry {

@@ -52,7 +52,12 @@ impl World {
             time: self.now,
             passed: BTreeSet::new(),
             passed_plainly: BTreeSet::new(),
-            has_failed_alone: false,
+            // A rerun writes a value that may have failed already.
+            has_failed_alone: self.judge.changes.values().any(|earlier| {
+                write.command == Command::ApplyWithUndo
+                    && earlier.write.after == write.after
+                    && earlier.has_failed_alone
+            }),
             shown: None,
         };
         self.judge.changes.insert(write.id, history);

@@ -279,7 +279,15 @@ fn observe_instance(
     let is_forgotten = if instance.health == Health::Released {
         !evidence.is_announced(key) && !state.is_migrating
     } else if instance.health == Health::Stopped {
+        // An unfinished change waits for its services even without a turn. Only this record can
+        // tell the host that a role has moved.
+        let owes_role = instance.redundancy == Redundancy::Alone
+            && state.hooks_of(host).any(|(_, participant)| {
+                (participant.is_changing() || participant.is_broken())
+                    && participant.hook.affects(key, &instance)
+            });
         !is_in_turn_or_reboot()
+            && !owes_role
             && timers.elapsed(Timer::Stopped(host.to_owned(), key.to_owned())) >= STOP_GRACE
     } else if instance.health == Health::TakenOver && announcer.is_none() {
         !is_in_turn_or_reboot() && !evidence.is_announced(key)

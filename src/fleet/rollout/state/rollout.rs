@@ -171,7 +171,10 @@ impl Rollout {
         // Check whether the change includes an edit of the hook file or a template. Assume so if
         // there is no last success to compare with, as after `host forget`.
         let is_unknown = participant.passed.is_none() && !participant.hook.is_new;
-        let may_be_edit = is_unknown || participant.is_edit(view);
+        // A host on release 0.2.0 does not identify its hook file, so assume the edits of the others.
+        let may_share_edit = participant.hook.file.is_none()
+            && self.participants.values().any(Participant::has_edited_file);
+        let may_be_edit = is_unknown || may_share_edit || participant.is_edit(view);
         // A change that could include such an edit counts as tried only if the successful change
         // also included an edit.
         passed.has_values_of(view) && (*is_edit || !may_be_edit)

@@ -511,7 +511,11 @@ impl<'a> KnownHook<'a> {
 
     fn is_silent(&self) -> bool {
         let report = self.fleet.reports.hosts.get(self.host);
-        self.fleet.state.is_silent(self.host) || report.is_some_and(|report| report.is_silent)
+        // Prefer the report. The record also counts the time in which the cluster could not listen.
+        report.map_or_else(
+            || self.fleet.state.is_silent(self.host),
+            |report| report.is_silent,
+        )
     }
 
     fn at(&self, stage: HookStage) -> HookResult {

@@ -6,8 +6,8 @@ use super::observations::Evidence;
 use super::timers::{Timer, Timers};
 use super::watch::find_doubt;
 use crate::fleet::rollout::state::{
-    FleetState, Health, HostRecord, Participant, ParticipantState, Priority, Rollout, RolloutState,
-    Watch,
+    ChangeRecord, FleetState, Health, HostRecord, Participant, ParticipantState, Priority, Rollout,
+    RolloutState, Watch,
 };
 use crate::fleet::rollout::{Cause, Group, View};
 
@@ -91,7 +91,9 @@ fn finish_rollout(
         let has_work = participant.has_turn() || participant.wanted().is_some();
         let is_undecided = participant.watch == Some(Watch::Returning)
             || find_doubt(state, host, participant).is_some();
-        has_work && is_expected(state, host, participant) || is_undecided
+        has_work && is_expected(state, host, participant)
+            || is_undecided
+            || owes_attempt(state, group, host, participant)
     });
     if is_in_progress || rollout.active_halt().is_some() {
         return None;
@@ -121,6 +123,20 @@ fn finish_rollout(
         finished.remember_good_values(view);
     }
     Some(finished)
+}
+
+/// Returns whether a host that was set aside for an earlier failure has yet to try an open change.
+/// The updated hosts stay under observation meanwhile, because the change can still spread.
+fn owes_attempt(state: &FleetState, group: &Group, host: &str, participant: &Participant) -> bool {
+    let is_away = state.is_silent(host) || state.has_drain(host, Cause::Operator);
+    let is_untried =
+        |change: &ChangeRecord| change.covers(group) && participant.view.index <= change.since;
+
+    participant.set_aside().is_some()
+        && !is_away
+        && state
+            .list_changes_in_progress()
+            .any(|(_, change)| is_untried(change))
 }
 
 /// Returns whether the rollout must wait for `host` before it can complete. Returns false if the

@@ -59,6 +59,8 @@ pub(super) struct Grant {
     /// The time of the first grant, if this one continues an unfinished change.
     pub(super) first_time: Millis,
     pub(super) config: Config,
+    /// The index of the keys that the hook had read.
+    pub(super) index: u64,
     /// The host's instances that the cluster must have seen as healthy.
     pub(super) healthy: Vec<usize>,
     /// Whether all affected instances were among those.
@@ -182,6 +184,7 @@ impl World {
                 self.now
             },
             config,
+            index: hook.index,
             was_healthy: !is_unfinished
                 && hook.good.is_some()
                 && self.list_affected(id).iter().all(|instance| {

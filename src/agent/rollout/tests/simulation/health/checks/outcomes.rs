@@ -311,7 +311,7 @@ impl World {
         } else if !has_files && !was_replaced {
             Some("has lost its files")
         } else if is_killed
-            && self.judge.grants[id].time >= change.time
+            && self.judge.grants[id].index >= write.index
             && !self.may_overlook_loss(id)
         {
             Some("has lost its service")

@@ -18,7 +18,11 @@ class Release(NamedTuple):
     cluster_version: int
 
 
-RELEASES = {"0.2.0": Release("65ddf17c", "127.33.0.4", 4), "0.3.0": Release("6f24796d", "127.33.0.5", 5)}
+RELEASES = {
+    "0.2.0": Release("65ddf17c", "127.33.0.4", 4),
+    "0.3.0": Release("6f24796d", "127.33.0.5", 5),
+    "0.4.0": Release("41941692", "127.33.0.6", 6),
+}
 
 
 def narrow(actual, recorded):
@@ -46,10 +50,10 @@ def fleet(request, programs, processes):
     return unpack(programs, processes, RELEASES[request.param], "fleet")
 
 
-@pytest.fixture
-def busy_fleet(programs, processes):
+@pytest.fixture(params=["0.3.0", "0.4.0"])
+def busy_fleet(request, programs, processes):
     """In the rollout `web`, w1 has the turn, w2 waits, and w3 is drained. The rollout `db` has halted at w1, and w4 reboots."""
-    return unpack(programs, processes, RELEASES["0.3.0"], "busy")
+    return unpack(programs, processes, RELEASES[request.param], "busy")
 
 
 def start_member(fleet):
@@ -60,6 +64,11 @@ def restore_member(fleet):
     shutil.rmtree(fleet.folder / "n1")
     fleet.ctl("snapshot", "restore", fleet.folder / "backup.snap", "--name", "n1", "--data-dir", fleet.folder / "n1")
     return start_member(fleet)
+
+
+def start_on(fleet, host, *arguments):
+    environment = os.environ | {"PATH": f"{fleet.programs}:{os.environ['PATH']}"}
+    return fleet.processes.start(f"{host}-{arguments[0]}", fleet.folder / "on", host, *arguments, env=environment)
 
 
 def as_client(fleet, name, *arguments, status=0):
@@ -97,13 +106,22 @@ def read_rollouts(member):
     return read_json(member, "/v2/rollouts")["rollouts"]
 
 
+def read_stored_overview(fleet):
+    """Return the rollouts as the release listed them. From cluster version 6 on, the output of a failed step was only in memory."""
+    overview = json.loads((fleet.folder / "rollouts.json").read_text())
+    for rollout in overview["rollouts"]:
+        if rollout["halt"] and fleet.release.cluster_version >= 6:
+            rollout["halt"]["output"] = None
+    return overview
+
+
 def raise_version(member):
     member.ctl("cluster-version", "raise")
     assert int(member.ctl("cluster-version")) > member.fleet.release.cluster_version
 
 
 def test_enrolments_and_records_survive_a_raise_and_a_restart(fleet):
-    recorded = json.loads((fleet.folder / "rollouts.json").read_text())["rollouts"]
+    recorded = read_stored_overview(fleet)["rollouts"]
     for is_raised in (False, True):
         member = start_member(fleet)
         assert (int(member.ctl("cluster-version")) > fleet.release.cluster_version) == is_raised
@@ -155,7 +173,7 @@ def check_history_and_revoked_key(fleet):
 
 
 def test_a_turn_a_halt_a_drain_and_a_reboot_survive_a_raise_and_a_restart(busy_fleet):
-    recorded = json.loads((busy_fleet.folder / "rollouts.json").read_text())
+    recorded = read_stored_overview(busy_fleet)
     member = start_member(busy_fleet)
 
     def check():
@@ -183,10 +201,6 @@ def test_a_busy_fleet_finishes_its_work_and_repeats_no_command(busy_fleet, open_
     commands = folder / "commands"
     commands.touch()
 
-    def start_on(host, *arguments):
-        environment = os.environ | {"PATH": f"{busy_fleet.programs}:{os.environ['PATH']}"}
-        return busy_fleet.processes.start(f"{host}-{arguments[0]}", folder / "on", host, *arguments, env=environment)
-
     member = open_data(busy_fleet)
     if is_raised:
         raise_version(member)
@@ -195,11 +209,11 @@ def test_a_busy_fleet_finishes_its_work_and_repeats_no_command(busy_fleet, open_
     (folder / "w4.root/boot-id").write_text(f"{uuid.uuid4()}\n")
     for host in ("w1", "w2", "w3", "w4"):
         busy_fleet.restart_worker(Host(busy_fleet, host), None).wait_until_served()
-        start_on(host, "announce", f"/services/web/{host}", "up", "--ttl", "600")
+        start_on(busy_fleet, host, "announce", f"/services/web/{host}", "up", "--ttl", "600")
     for host in ("w1", "w2", "w3"):
-        start_on(host, "hook", "run", "--all", "--dir", "hooks.d")
+        start_on(busy_fleet, host, "hook", "run", "--all", "--dir", "hooks.d")
 
-    assert start_on("w4", "reboot", "--finish").wait(TIMEOUT) == 0
+    assert start_on(busy_fleet, "w4", "reboot", "--finish").wait(TIMEOUT) == 0
     assert "w4" not in member.ctl("reboot", "--status")
     member.ctl("rollout", "wait", "/config/web")
     assert commands.read_text() == "w2 web second\n"
@@ -213,3 +227,38 @@ def test_a_busy_fleet_finishes_its_work_and_repeats_no_command(busy_fleet, open_
     member.ctl("undo", str(bad_change["id"]), "--wait")
     assert member.ctl("v3", "get", "/config/db/value") == "/config/db/value\nfirst\n"
     assert commands.read_text() == "w2 web second\nw3 web second\n"
+
+
+def list_halts(rollouts):
+    return {rollout["hook"]: rollout["halt"]["host"] for rollout in rollouts if rollout["halt"]}
+
+
+@pytest.mark.parametrize(("open_data", "is_raised"), [(start_member, False), (start_member, True), (restore_member, True)])
+def test_an_upgrade_during_a_halt_runs_no_command_and_ends_no_halt(programs, processes, open_data, is_raised):
+    fleet = unpack(programs, processes, RELEASES["0.4.0"], "halted")
+    halts = list_halts(read_stored_overview(fleet)["rollouts"])
+    assert set(halts) == {"local", "stored", "edited"}
+    commands = fleet.folder / "commands"
+    commands.touch()
+
+    member = open_data(fleet)
+    if is_raised:
+        raise_version(member)
+    for host in ("w1", "w2"):
+        fleet.restart_worker(Host(fleet, host), None).wait_until_served()
+        start_on(fleet, host, "hook", "run", "--all", "--dir", "hooks.d")
+    wait_for(lambda: member.ctl("host", "list").count("rolled back") == len(halts), "the hooks report")
+
+    # A whole rollout gives the halted hooks of both hosts the time to act.
+    assert commands.read_text() == ""
+    member.ctl("rollout", "unpause", "/config/paused")
+    member.ctl("rollout", "wait", "/config/paused")
+    assert sorted(commands.read_text().splitlines()) == ["w1 paused third", "w2 paused third"]
+    assert list_halts(read_rollouts(member)) == halts
+
+    # The hosts still run the files and the hook that each undo brings back.
+    latest_ids = {change.get("message"): change["id"] for change in reversed(read_json(member, "/v2/history")["changes"])}
+    for hook in halts:
+        member.ctl("undo", str(latest_ids[f"{hook} is bad"]), "--wait")
+    assert list_halts(read_rollouts(member)) == {}
+    assert sorted(commands.read_text().splitlines()) == ["w1 paused third", "w2 paused third"]

@@ -195,13 +195,33 @@ impl Progress {
     }
 }
 
+/// The digest that stands for keys of which no digest was saved. It matches no real keys.
+const UNKNOWN_KEYS: &str = "unknown";
+
 impl Machine {
     /// Creates the state machine, resuming from the progress that the hook last saved to disk.
     pub(crate) fn new(options: Options, saved: Progress) -> Self {
+        // A hook that has gained `rollout` may have saved a change without a digest of its keys,
+        // and the cluster would refuse every step about that change.
+        let mut progress = saved.clone();
+        if options.at_once.is_some() {
+            match &mut progress {
+                Progress::Undone { view, .. } if view.state.is_empty() => {
+                    progress = Progress::Settled;
+                }
+                Progress::Changing(attempt) | Progress::Failed { attempt, .. } => {
+                    if attempt.view.state.is_empty() {
+                        UNKNOWN_KEYS.clone_into(&mut attempt.view.state);
+                    }
+                }
+                Progress::Settled | Progress::Undone { .. } => {}
+            }
+        }
+
         Self {
             options,
             target: None,
-            progress: saved.clone(),
+            progress,
             saved: Some(saved),
             save_error: None,
             before: None,

@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tokio::sync::Semaphore;
 use tokio::time::{sleep_until, timeout};
 
 use super::Guard;
@@ -35,6 +36,11 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(35);
 /// The minimum interval between long polls for this host's turn. It applies only after a poll that
 /// returned no update.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
+
+/// The slots for the concurrent rollout requests of this process. The leader decides one request at
+/// a time. Without a limit, the requests of many hooks could all time out in its queue, again and
+/// again.
+static REQUEST_SLOTS: Semaphore = Semaphore::const_new(8);
 
 /// A hook's in-memory state for taking part in its rollout.
 #[derive(Default)]
@@ -262,10 +268,16 @@ impl Guard {
     }
 
     async fn send(&mut self, request: &Request) {
-        let limit = if request.is_urgent() {
-            URGENT_TIMEOUT
+        // An urgent request needs no slot, because a rollback is waiting for it.
+        let (limit, _slot) = if request.is_urgent() {
+            (URGENT_TIMEOUT, None)
+        } else if let Ok(slot) = timeout(REQUEST_TIMEOUT, REQUEST_SLOTS.acquire()).await {
+            (REQUEST_TIMEOUT, slot.ok())
         } else {
-            REQUEST_TIMEOUT
+            let reason = "the cluster has not yet responded to the other hooks of this host";
+            self.deployer
+                .responded(Err(reason.to_owned()), Instant::now());
+            return;
         };
 
         let client = &self.attempt.client;

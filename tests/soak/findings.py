@@ -27,6 +27,10 @@ class Limit(Enum):
     REPEATED_COMMAND = "commands repeated after an interrupted turn (rollouts.md#restarts-and-restores)"
 
 
+class Stuck(Exception):
+    """The end of a trial whose job makes no progress."""
+
+
 class Finding(NamedTuple):
     kind: Anomaly | Limit
     detail: str

@@ -2,6 +2,7 @@
 
 import time
 
+from .findings import Stuck
 from .journal import start_thread
 
 
@@ -21,9 +22,8 @@ class Job:
         path = site.write_keys_file(commit, self.name)
         site.journal.note(self.name, f"applies {path.name}")
         command = [site.etcdctl, *site.client_options, "apply", path.name, "--wait", "--undo-on-failure"]
-        command += ["--timeout", str(site.timers.patience)]
         self.process = site.journal.start(self.name, *command, cwd=path.parent, is_in_timeline=True)
-        self.thread = start_thread(self.record_exit)
+        start_thread(self.record_exit)
 
     def record_exit(self):
         status = self.process.wait()
@@ -36,9 +36,8 @@ class Job:
             witness.changed.notify_all()
 
     def wait(self):
-        # The queue, the change and its undo may each take the whole timeout.
-        self.thread.join(4 * self.site.timers.patience)
-        assert self.status is not None, f"{self.name} ignores its --timeout"
+        if not self.site.witness.wait_until(lambda: self.ended, self.site.timers.patience):
+            raise Stuck(f"{self.name} does not end")
         return self
 
     def cancel(self, signal):

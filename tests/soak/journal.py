@@ -36,8 +36,8 @@ class Journal(Processes):
         reader, writer = os.pipe()
         start_thread(self.copy_output, name, reader, self.note if is_in_timeline else self.log)
         try:
-            # Use a new process group, so that Ctrl-C is no fault of the fleet.
-            return super().start("fleet", *command, stdout=writer, stderr=writer, process_group=0, **options)
+            # A session of its own keeps Ctrl-C from the program. With autogroups, it also has its own CPU share.
+            return super().start("fleet", *command, stdout=writer, stderr=writer, start_new_session=True, **options)
         finally:
             os.close(writer)
 

@@ -9,7 +9,7 @@ import traceback
 from collections import Counter
 from pathlib import Path
 
-from .findings import Anomaly, Finding
+from .findings import Anomaly, Finding, Stuck
 from .journal import Journal
 from .scenarios import GROUP_OF, plan
 from .site import Site
@@ -66,6 +66,8 @@ class Series:
             assert not trial.jobs, "the scenario has ended without a verdict"
         except AnomalyFound:
             pass
+        except Stuck as error:
+            trial.findings.append(Finding(Anomaly.STUCK, str(error)))
         except (AssertionError, subprocess.TimeoutExpired) as error:
             trial.findings.append(Finding(Anomaly.ERROR, str(error)))
 

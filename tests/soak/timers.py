@@ -10,7 +10,7 @@ class Timers(NamedTuple):
     announcer_options: list
     # The settings of each hook.
     hooks: dict
-    # The seconds after which a job, or a fleet that does not settle, counts as stuck.
+    # The seconds without progress after which a job, or a fleet that does not settle, counts as stuck.
     patience: int
 
 

@@ -6,7 +6,7 @@ from collections import Counter
 from dataclasses import replace
 
 from . import oracle
-from .findings import Anomaly, Finding
+from .findings import Anomaly, Finding, Stuck
 from .jobs import Job
 from .revisions import SERVICES, edit
 
@@ -60,7 +60,8 @@ class Trial:
             is_rolling = witness.list_unrouted() or witness.record.restarts.total() > restarts
             return job.ended or (is_rolling and witness.record.events >= target)
 
-        witness.wait_until(has_begun, self.site.timers.patience)
+        if not witness.wait_until(has_begun, self.site.timers.patience):
+            raise Stuck(f"the rollout of {job.name} does not advance")
         time.sleep(delay)
         return job
 
@@ -73,8 +74,6 @@ class Trial:
         site = self.site
         for job in self.jobs:
             job.wait()
-            if job.ended - job.began >= site.timers.patience:
-                self.findings.append(Finding(Anomaly.STUCK, f"{job.name} ran into its timeout"))
 
         stored = self.check_keys(is_ordered)
         if stored:

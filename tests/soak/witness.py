@@ -8,6 +8,9 @@ from typing import NamedTuple
 
 from .services import Response, send_request
 
+# The events that can prolong one wait. Further ones are taken for a restart loop.
+MAX_EVENTS = 30
+
 
 class State(NamedTuple):
     """The first line of an instance's file, and its response if it runs."""
@@ -94,11 +97,18 @@ class Witness:
             record, self.record = self.record, Record()
         return record
 
-    def wait_until(self, condition, seconds):
-        """Return whether a condition has become true in time."""
-        end = time.monotonic() + seconds
+    def wait_until(self, condition, patience):
+        """Return whether a condition has become true before `patience` seconds have passed without progress.
+
+        Each event counts as progress, so that a slow fleet is not taken for a stuck one.
+        """
         with self.changed:
+            first = seen = self.record.events
+            end = time.monotonic() + patience
             while not condition():
+                if seen < self.record.events <= first + MAX_EVENTS:
+                    seen = self.record.events
+                    end = time.monotonic() + patience
                 if time.monotonic() > end:
                     return False
                 # A file can change without an event.

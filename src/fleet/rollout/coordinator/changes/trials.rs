@@ -5,6 +5,7 @@
 
 use super::hooks::{FleetHooks, KnownHook};
 use crate::fleet::rollout::Phase;
+use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::state::{ChangeRecord, CoveredHooks, ParticipantState, Trial, Watch};
 
 /// Records in `change` whether the affected hooks have tried the new values, and which hooks were
@@ -53,8 +54,8 @@ fn has_recovered(hook: &KnownHook<'_>, failed_index: u64) -> bool {
 
     if let Some((rollout, participant)) = hook.registered {
         // A success with later keys counts even if the host has gone on to the next change.
-        let has_passed =
-            result.applied > failed_index || participant.state == ParticipantState::Applied;
+        let has_later_success = result.applied > failed_index && Rule::NewerResult.applies();
+        let has_passed = has_later_success || participant.state == ParticipantState::Applied;
         return has_passed && rollout.succeeded_index() >= failed_index;
     }
 

@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from fixture.hook_group import HookGroup
+from fixture.hook_group import HOOKS, HookGroup
 from fixture.keys_file import PREFIX, Checkout
 from fixture.processes import wait_for
 
@@ -75,3 +75,17 @@ def test_messages_about_a_secret_template_name_only_its_line(programs, processes
             put(group, key, value)
             assert SECRET not in wait_for_report(place) + (host.state / "app.status").read_text()
             assert place in host.read_log() and SECRET not in host.read_log()
+
+
+def test_hook_check_does_not_quote_a_secret_hook(programs, processes):
+    group = HookGroup(programs, processes, "v2")
+    [host] = group.hosts
+    group.change(group.to_hook(rollout=None))
+
+    for line, (put, is_quoted) in enumerate([(Checkout.put, True), (put_secret, False)], 2):
+        place = f"app.conf):{line}:"
+        put(group, f"{HOOKS}/app.yaml", group.to_hook("\n" * (line - 1) + f"{{{{ 1|{SECRET} }}}}", rollout=None))
+        wait_for(lambda place=place: place in host.read_log(), "the host loads the hook")
+
+        printed = host.hook("check", "--dir", host.hook_file.parent, status=1)
+        assert place in printed and (SECRET in printed) == is_quoted, printed

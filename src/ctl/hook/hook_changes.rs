@@ -11,7 +11,7 @@ use crate::agent::hook::{
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::diff::indent_safely;
-use crate::fleet::hook_keys::{is_hook_key, to_hook_name};
+use crate::fleet::hook_keys::{hide_details, is_hook_key, to_hook_name};
 
 /// Describes how `changes` would alter the files that this host's hooks render. Fails if a template cannot be rendered.
 pub(crate) async fn render_changes(
@@ -24,7 +24,13 @@ pub(crate) async fn render_changes(
     let mut hooks =
         HookDirectory::open(directory).map_err(|error| Exit::plain(1, error.to_string()))?;
 
-    add_changed_key_hooks(&mut hooks, Path::new(STATE_DIRECTORY), api, changes)?;
+    add_changed_key_hooks(
+        &mut hooks,
+        Path::new(STATE_DIRECTORY),
+        api,
+        changes,
+        shows_values,
+    )?;
 
     let mut previewer = Previewer::after(changes, !shows_values);
     let mut text = String::new();
@@ -74,6 +80,7 @@ fn add_changed_key_hooks(
     state: &Path,
     api: Api,
     changes: &[KeyChange<'_>],
+    shows_values: bool,
 ) -> Result<(), Exit> {
     let failed = |error: String| Exit::plain(1, error);
     let opt_in = read_opt_in(hooks.path()).map_err(|error| failed(error.to_string()))?;
@@ -92,8 +99,13 @@ fn add_changed_key_hooks(
             .iter()
             .any(|prefix| is_hook_key(api, prefix, &key));
         if is_hook && let Some(value) = value {
-            let hook = parse_key_hook(api, &key, value)
-                .map_err(|error| failed(format!("{key}: {error}")))?;
+            let hook = parse_key_hook(api, &key, value).map_err(|error| {
+                let mut reason = error.to_string();
+                if !shows_values {
+                    reason = hide_details(&reason);
+                }
+                failed(format!("{key}: {reason}"))
+            })?;
             key_hooks.insert(to_hook_name(&key).to_owned(), hook);
         }
     }
@@ -110,21 +122,40 @@ mod tests {
     use super::*;
     use crate::host::atomic_file;
 
-    #[test]
-    fn hidden_v2_keys_are_not_hooks() {
+    /// Returns the hooks of a host that takes them from `/hooks`, after `changes`.
+    fn load(changes: &[KeyChange<'_>], shows_values: bool) -> Result<HookDirectory, Exit> {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path();
         fs::set_permissions(path, Permissions::from_mode(0o700)).expect("a private directory");
         atomic_file::write_unsynced(&path.join("hooks-from"), b"prefixes: [/hooks]", 0o600)
             .expect("the opt-in file");
         let mut hooks = HookDirectory::open(path).expect("a hook directory");
+
+        add_changed_key_hooks(&mut hooks, path, Api::V2, changes, shows_values)?;
+        Ok(hooks)
+    }
+
+    #[test]
+    fn an_invalid_secret_hook_is_not_quoted() {
+        let changes: [KeyChange<'_>; 1] =
+            [(b"/hooks/app", Some(b"{key: /app, command: ls, hunter2: 1}"))];
+        for shows_values in [true, false] {
+            let error = load(&changes, shows_values)
+                .map(drop)
+                .expect_err("an unknown setting");
+            assert_eq!(error.message.contains("hunter2"), shows_values);
+        }
+    }
+
+    #[test]
+    fn hidden_v2_keys_are_not_hooks() {
         let changes: [KeyChange<'_>; 3] = [
             (b"/hooks/app", Some(b"{key: /app, once: true, command: ls}")),
             (b"/hooks/_notes", Some(b"not a hook")),
             (b"/hooks/_old/web", Some(b"not a hook")),
         ];
 
-        add_changed_key_hooks(&mut hooks, path, Api::V2, &changes).expect("valid hooks");
+        let hooks = load(&changes, true).expect("valid hooks");
 
         assert_eq!(Vec::from_iter(hooks.names()), ["app"]);
     }

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use super::hook_service::print_line;
 use crate::agent::hook::{
-    Api, ClaimError, HookDirectory, HookPlan, Previewer, StatePlan, Subject, check_templates,
-    find_if_empty, guess_type_mistakes,
+    Api, ClaimError, HookDirectory, HookPlan, Previewer, SecretTemplates, StatePlan, Subject,
+    check_templates, find_if_empty, guess_type_mistakes,
 };
 use crate::agent::services::warn_of_unknown_names;
 use crate::client::Request;
@@ -67,12 +67,20 @@ pub(crate) fn check(
     let mut valid = Vec::new();
     for plan in plans {
         warn(&plan, &plan.warnings());
-        match check_templates(&plan) {
-            Ok(warnings) => {
-                warn(&plan, &warnings);
-                valid.push(plan);
-            }
-            Err(error) => errors.push(format!("{}: error: {error}", plan.name)),
+        let (is_valid, mut messages) = match check_templates(&plan) {
+            Ok(warnings) => (true, warnings),
+            Err(error) => (false, vec![format!("{}: error: {error}", plan.name)]),
+        };
+        run(async || {
+            hide_secrets(global, &plan, &mut messages).await;
+            Ok(())
+        })?;
+
+        if is_valid {
+            warn(&plan, &messages);
+            valid.push(plan);
+        } else {
+            errors.extend(messages);
         }
     }
 
@@ -111,7 +119,9 @@ async fn render_each(
     let client = match open(global, plans).await {
         Ok(session) => session.client,
         Err(exit) => {
-            plans.iter().for_each(print_guesses);
+            for plan in plans {
+                print_guesses(global, plan).await;
+            }
             return vec![exit.message];
         }
     };
@@ -123,7 +133,7 @@ async fn render_each(
             Ok(Ok(_)) => {}
             Ok(Err(error)) => errors.push(format!("{}: error: {error}", plan.name)),
             Err(error) => {
-                print_guesses(plan);
+                print_guesses(global, plan).await;
                 skipped.push(error.to_string());
             }
         }
@@ -133,9 +143,24 @@ async fn render_each(
 
 /// Prints likely type errors in a hook's templates. Used when the templates cannot be rendered
 /// because the hook's keys cannot be read.
-fn print_guesses(plan: &StatePlan) {
-    for guess in guess_type_mistakes(plan) {
+async fn print_guesses(global: &GlobalOptions, plan: &StatePlan) {
+    let mut guesses = guess_type_mistakes(plan);
+    hide_secrets(global, plan, &mut guesses).await;
+    for guess in guesses {
         print_line(Some(&plan.name), &format!("note: {guess}"));
+    }
+}
+
+/// Removes the reasons from messages about the inline templates of a hook in a secret key.
+async fn hide_secrets(global: &GlobalOptions, plan: &StatePlan, messages: &mut [String]) {
+    if messages.is_empty() {
+        return;
+    }
+
+    let client = Session::new(global).client;
+    let secret = SecretTemplates::find_inline(plan, &client).await;
+    for message in messages {
+        *message = secret.hide(message);
     }
 }
 

@@ -44,6 +44,19 @@ impl SecretTemplates {
         Self(secret.map(|(name, _)| name).collect())
     }
 
+    /// Selects the inline templates of a hook, if the key that stores the hook may be secret.
+    pub(crate) async fn find_inline(plan: &StatePlan, client: &Client) -> Self {
+        let Some(source) = &plan.hook.source else {
+            return Self::default();
+        };
+
+        let asking =
+            plan.secrecy
+                .is_secret(client, source.api, &source.key, source.text.as_bytes());
+        let is_secret = Box::pin(asking).await;
+        Self::select(&plan.name, &plan.hook, |key| is_secret && key == source.key)
+    }
+
     /// Returns an error or warning, without its reason if it is about a secret template.
     pub(crate) fn hide(&self, message: &str) -> String {
         for name in &self.0 {

@@ -287,8 +287,13 @@ impl Store {
 
     fn check_untrackable(&self, api: Api, prefix: &str) -> Result<(), ChangeRefusal> {
         let tracked = self.audit.tracked(api);
+        let secret = &self.audit.head.prefixes[api as usize].secret;
         let reason = match tracked.find_enclosing(prefix) {
             _ if tracked.clone().remove_within(prefix) => return Ok(()),
+            // From cluster version 7 on, a key outside the tracked prefixes can be marked as secret.
+            None if self.version >= ClusterVersion::V7 && secret.clone().remove_within(prefix) => {
+                return Ok(());
+            }
             Some(outer) => format!(
                 "it is tracked as a part of {}; untrack that",
                 to_shown(outer)

@@ -2,6 +2,7 @@
 
 mod changes;
 mod proofs;
+mod secrets;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -18,6 +18,8 @@ def test_a_misspelled_service_is_named_and_the_last_instance_stays_up(programs, 
     site.apply({"value": "bad"})
     site.wait_for_blocker(last, "last-instance", "bad")
     wait_for(lambda: "`services` names webapp" in site.attempt("doctor").stdout, "doctor warns", interval=0.5)
+    hosts = json.loads(site.attempt("-o", "json", "host", "list").stdout)["hosts"]
+    assert max(json.dumps(host.get("problems")).count("`services` names") for host in hosts) == 1, hosts
     assert "`services` names webapp" in site.attempt("apply", site.file).stderr
     assert last.read_served() == "first"
 

@@ -387,7 +387,10 @@ impl Host {
         let mut texts = Vec::new();
         for hook in &self.items.hooks {
             for notice in hook.notices.describe(clock) {
-                texts.push(format!("hook {}: {notice}", hook.name));
+                let is_listed_as_fault = hook.level != Level::Ok && hook.detail.contains(&notice);
+                if !is_listed_as_fault {
+                    texts.push(format!("hook {}: {notice}", hook.name));
+                }
             }
         }
 

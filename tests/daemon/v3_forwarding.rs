@@ -67,13 +67,15 @@ async fn a_proxy_fails_over_and_keeps_its_clients() {
     }
 
     cluster.members[find_member_in_use(&proxy)].signal("-STOP");
-    for watch in &mut watches {
-        assert_eq!(watch.end().await.0, Code::Unavailable);
-    }
     wait_for_write(&proxy);
-    let mut watch = channel.watch().await;
+    let mut watch = channel.with("hasleader", "true").watch().await;
     channel.call("KV/Put", PUT).await.expect("written");
     assert_eq!(watch.next().await["events"][0]["kv"]["value"], "MQ==");
+    for resumed in &mut watches {
+        assert_eq!(resumed.next().await["events"][0]["kv"]["value"], "MQ==");
+    }
+
+    // The other streams keep waiting for a member.
     cluster.members.iter_mut().for_each(Member::kill);
     assert_eq!(watch.end().await.0, Code::Unavailable);
     assert_eq!(channel.fail("KV/Range", KEY).await.0, Code::Unavailable);

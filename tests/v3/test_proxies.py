@@ -14,6 +14,7 @@ from fixture.members import ROOT, Cluster, Member
 from fixture.memory import read_memory
 from fixture.ports import free_ports
 from fixture.processes import TIMEOUT, run, wait_for
+from fixture.worker import Worker
 from test_etcdctl import Etcdctl
 
 MB = 1_000_000
@@ -321,6 +322,28 @@ def test_proxies_outlast_the_leader(start_cluster, connect):
     ctl.wait_for_output("watch", "second")
     assert [endpoint["endpoint"] for endpoint in connect(worker).json("endpoint", "health", "--cluster")] == [worker]
     assert all(member["clientURLs"] != [standby.url] for member in ctl.json("member", "list")["members"])
+
+
+def test_one_grpc_stream_at_a_worker_outlasts_restarts_of_its_member(start_cluster, connect, processes):
+    cluster = start_cluster(size=1)
+    [member] = cluster.members
+    url = f"http://127.0.0.1:{Worker(cluster).client_port}"
+    ctl = connect(url)
+    ctl.start("watch", "watch", "a", "--rev", 1)
+    member.gateway.put("a", "first")
+    ctl.wait_for_output("watch", "first")
+
+    for value, end in ("stopped", member.stop), ("killed", member.kill):
+        end()
+        member.start()
+        cluster.wait_until_serving()
+        member.gateway.put("a", value)
+        ctl.wait_for_output("watch", value)
+    assert re.findall(r"PUT\na\n(\w+)", processes.read_log("watch")) == ["first", "stopped", "killed"]
+
+    # This client would open another stream without saying so.
+    metrics = Curl(processes, url)("/metrics").body.decode()
+    assert re.findall(r'grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.* (\d+)', metrics) == ["1"]
 
 
 def test_probes_and_backups_without_a_quorum(start_cluster, connect, programs, processes):

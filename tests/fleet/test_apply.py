@@ -37,7 +37,8 @@ def test_the_prefix_follows_a_plain_map(site, choices):
         wanted = mutate(model, site.api, choices) if choices.random() < 0.9 else {}
         planned = json.loads(site.attempt("-o", "json", "diff", site.write(wanted)).stdout)["keys"]
         expected = {f"{PREFIX}/{key}": (model.get(key), wanted.get(key)) for key, _ in model.items() ^ wanted.items()}
-        assert {one["key"]: (one["before"], one["after"]) for one in planned} == expected
+        shown = {key: (None if after is None else before, after) for key, (before, after) in expected.items()}
+        assert {one["key"]: (one["before"], one["after"]) for one in planned} == shown, "removed values are hidden"
         change = site.apply(wanted)
         assert (site.read(), site.diff(), bool(change)) == (wanted, "", wanted != model)
         if wanted:
@@ -62,7 +63,7 @@ def test_a_diff_is_safe_text_and_can_leave_out_values(site):
     names = "~ /config/app/conf\n+ /config/app/new\\x0a\n- /config/app/old\n~ /config/app/port\n"
     assert site.diff("--no-values") == names
     assert "808" not in site.diff("--no-values", "-o", "json")
-    assert {"key": "/config/app/old", "action": "remove", "before": "x", "after": None} in json.loads(site.diff("-o", "json"))["keys"]
+    assert {"key": "/config/app/old", "action": "remove", "before": None, "after": None} in json.loads(site.diff("-o", "json"))["keys"]
     printed = site.ctl("apply", site.file, "--no-values")
     assert printed == f"{names}change {site.list_changes()[0]['id']}: 1 added, 2 changed, 1 removed\n"
 

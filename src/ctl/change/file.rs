@@ -283,7 +283,11 @@ fn to_json(diff: &KeyDiff, no_values: bool) -> Value {
     let mut json = json!({ "key": diff.key, "action": action });
 
     if !no_values {
-        json["before"] = json!(diff.before);
+        // Hide a removed value, as the text output does: it is not in the keys file, and may be a secret that was set by hand.
+        json["before"] = match diff.after {
+            Some(_) => json!(diff.before),
+            None => Value::Null,
+        };
         json["after"] = json!(diff.after);
     }
     if let Some(file) = &diff.other_file {

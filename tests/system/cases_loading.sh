@@ -118,13 +118,18 @@ scenario_loading_changed_unit() {
   for host in h4 h5; do is no print_property "$host" web NeedDaemonReload; done
 }
 
-# The guide's new service, without its grant.
+# The guide's new service, without its grant and without `verify`.
 scenario_loading_refused_announcement() {
+  local addition='/hook.yaml/a\    api: !file api/hook.yaml
+    /vars.yml/a\    api/vars.yml: !file api/vars.yml'
   loading_admin 'mkdir -p api; echo "port: 8081" >api/vars.yml'
   GUIDE_SETUP='cd /root/fleet/site' guide h1 services-and-jobs/hook
+  loading_edit api/hook.yaml /^verify:/d
 
-  loading_reject workers workers.yaml '/hook.yaml/a\    api: !file api/hook.yaml
-    /vars.yml/a\    api/vars.yml: !file api/vars.yml' "role grant ROLE --path '/services/api/[$][{]host[}]' --readwrite"
+  # Each undo leaves the files on one host, so a later attempt has no command to run there.
+  for _ in 1 2 3; do
+    loading_reject workers workers.yaml "$addition" "role grant ROLE --path '/services/api/[$][{]host[}]' --readwrite"
+  done
 }
 
 # systemd queues the start of etcd behind the announcer's stop. The announcer can remove its key only if etcd starts first.

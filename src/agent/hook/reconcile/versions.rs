@@ -171,6 +171,8 @@ impl StatePlan {
             // No definition of this hook has succeeded here yet, so force only its checks. Forcing
             // its command could restart a service whose files are already up to date.
             None if has_checks(&self.hook) => UntriedSteps::Checks,
+            // The files may be left from an undone attempt whose announcement was refused.
+            None if !self.named_services().is_empty() => UntriedSteps::Checks,
             None => UntriedSteps::None,
         }
     }

@@ -14,6 +14,8 @@ pub(crate) struct Settings {
     pub(crate) is_from_key: bool,
     /// Whether the hook keeps its services unannounced until `verify` has passed.
     pub(crate) withholds: bool,
+    /// Whether the hook takes turns, and lists at least one service in `services`.
+    pub(crate) names_services: bool,
     pub(crate) healthy_for: Option<Duration>,
     /// Whether even a first run needs a turn, because the hook has run with another key, or is
     /// starting on all hosts together.

@@ -274,7 +274,9 @@ impl Deployer {
             }
             Step::KeepGoodFiles => self.settings.definition.rolls_back,
             Step::ProbeInterrupted => trial.terms.is_resumed && has_verify,
-            Step::Withdraw | Step::Activate if trial.kind == TrialKind::Checks => has_verify,
+            Step::Withdraw | Step::Activate if trial.kind == TrialKind::Checks => {
+                has_verify || self.settings.names_services
+            }
             Step::Activate => trial.kind.is_return() || facts.is_command_pending,
 
             Step::MarkPending => !facts.is_command_pending,

@@ -15,6 +15,7 @@ impl Attempt {
             definition: plan.to_definition(),
             is_from_key: plan.hook.source.is_some(),
             withholds: plan.withholds(),
+            names_services: !plan.named_services().is_empty(),
             healthy_for: plan.hook.healthy_for,
             needs_first_turn: record.had_other_key || plan.is_from_change,
         };

@@ -292,6 +292,7 @@ impl World {
                 ..Definition::default()
             },
             withholds: self.names_services(id),
+            names_services: self.names_services(id),
             healthy_for: deployment.healthy_for.map(Duration::from_millis),
             is_from_key: deployment.is_from_key,
             needs_first_turn: deployment.is_from_key && is_edit,

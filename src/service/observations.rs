@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::followers::{Follower, FollowerSurvey, find_unreported, list_followers};
-use super::rollout_rights::{identify_sender, may_follow, may_use_key};
+use super::rollout_rights::{identify_sender, list_readable_prefixes, may_follow, may_use_key};
 use crate::access::Principal;
 use crate::access::ranges::{KeyRange, Permission};
 use crate::api::Api;
@@ -108,11 +108,20 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
                     prefixes.all(|prefix| may_follow(store, sender, source.api, prefix))
                 });
 
+        let has_omissions = heard.report.items.omitted > 0;
+        let readable_prefixes = match &sender {
+            Some(sender) if has_omissions => {
+                Some(list_readable_prefixes(store, sender, &heard.report.name))
+            }
+            Some(_) | None => None,
+        };
+
         let host = ReportedHooks {
             // Count a host as silent only if this member has been available for long enough. A
             // member that was down recently may simply have missed the host's heartbeats.
             is_silent: heard.is_silent() && reports.can_judge_silence(),
-            has_omissions: heard.report.items.omitted > 0,
+            has_omissions,
+            readable_prefixes,
             hooks: hooks.collect(),
             source,
             is_source_trusted,

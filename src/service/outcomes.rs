@@ -71,9 +71,9 @@ impl Service {
         };
         progress.lacks_reports = hook_reports.is_incomplete;
         progress.last_change = store.last_key_change_id();
-        if survey.fleet.has_unreported() {
-            progress.unwatched.clear();
-        }
+        progress
+            .unwatched
+            .retain(|prefix| !survey.fleet.has_unreported_reader(query.api, prefix));
 
         if !may_read_drains(&store, caller) {
             let reasons = progress
@@ -223,7 +223,9 @@ impl Survey<'_> {
             .map(|hook| self.fleet.find(&hook.group, &hook.host).applied_index())
             .min();
         progress.lagging = Some(self.list_lagging(&progress.hooks));
-        progress.hooks.extend(self.fleet.rate_unreported(*api));
+        progress
+            .hooks
+            .extend(self.fleet.rate_unreported(*api, prefixes));
 
         let is_unwatched =
             |prefix: &&String| !scopes.iter().any(|scope| scope.overlaps(*api, prefix));
@@ -283,7 +285,8 @@ impl Survey<'_> {
     fn awaits_leader(&self, change: &KeyChange, scopes: &[KeyScope]) -> bool {
         let is_new = change.id > self.state.last_change && !change.is_legacy;
         let is_watched = scopes.iter().any(|scope| change.is_watched_by(scope));
-        is_new && (is_watched || self.fleet.has_unreported())
+        let may_be_watched = |key: &String| self.fleet.has_unreported_reader(change.api, key);
+        is_new && (is_watched || change.keys.keys().any(may_be_watched))
     }
 
     fn list_scopes(&self) -> Vec<KeyScope> {

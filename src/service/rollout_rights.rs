@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::Scope;
 use super::rights::may_read;
+use crate::access::host_variable::HOST;
 use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{Need, Principal};
 use crate::api::Api;
@@ -222,6 +223,43 @@ pub(super) fn may_use_key(
             .rights(caller)
             .is_ok_and(|rights| rights.permits_key(permission, key.as_bytes())),
     }
+}
+
+/// Lists prefixes that cover all keys that `sender` may read as `host`, and possibly further keys.
+pub(super) fn list_readable_prefixes(
+    store: &Store,
+    sender: &Principal,
+    host: &str,
+) -> Vec<(Api, String)> {
+    let mut prefixes = Vec::new();
+    for pattern in store.access().permissions(sender).read {
+        prefixes.push((Api::V2, pattern.trim_end_matches('*').replace(HOST, host)));
+    }
+
+    if let Ok(rights) = store.rights(sender) {
+        if rights.is_all() {
+            prefixes.push((Api::V3, String::new()));
+        }
+        for range in rights.granted(Permission::Read) {
+            prefixes.push((Api::V3, find_common_prefix(&range)));
+        }
+    }
+    prefixes
+}
+
+/// Returns a text with which all keys of `range` begin.
+fn find_common_prefix(range: &KeyRange) -> String {
+    let length = if range.is_open() {
+        0
+    } else if range.end.is_empty() || *range == KeyRange::prefix(&range.key) {
+        range.key.len()
+    } else {
+        let pairs = range.key.iter().zip(range.end.iter());
+        pairs.take_while(|(first, end)| first == end).count()
+    };
+
+    let text = range.key[..length].utf8_chunks().next();
+    text.map_or("", |chunk| chunk.valid()).to_owned()
 }
 
 /// Returns whether the caller may pause a rollout. This requires write access to the key that

@@ -266,3 +266,21 @@ def test_a_restarted_member_does_not_confirm_without_the_reports(programs, proce
     assert progress["pending"] == []
     assert progress["lacksReports"] or time.monotonic() - started >= REPORT_GRACE
     service.wait_for_pending({"lb": True})
+
+
+@both_keyspaces
+def test_an_incomplete_report_concerns_only_the_keys_that_its_host_may_read(programs, processes, api):
+    fleet = Fleet(programs, processes, 1)
+    write_private(fleet.roles_file, "worker: {read: [/config/*, /teams/app/*]}")
+    member = fleet.start_member(fleet.members[0]).wait_until_served()
+    worker = fleet.start_worker("full", fleet.make_token()).wait_until_served()
+    assert request(worker.as_root(), "PUT", "/v2/local/status", {"source": "test", "ttl": 600, "omitted": 1})[0] < 300
+
+    def list_awaited(prefix):
+        status, text = request(member.as_root(), "POST", "/v2/rollouts/progress", {"api": api, "prefixes": [prefix]})
+        assert status == 200, text
+        return [hook["host"] for hook in json.loads(text)["hooks"]]
+
+    wait_for(lambda: list_awaited("/teams/app") == ["full"], "the member has the report")
+    assert list_awaited("/teams") == list_awaited("/teams/app/tls") == ["full"]
+    assert list_awaited("/teams/app2") == []

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::api::Api;
 use crate::fleet::hook_source::HookSource;
 use crate::fleet::rollout::{Group, HookProgress};
 
@@ -20,6 +21,8 @@ pub(crate) struct ReportedHooks {
     pub(crate) is_silent: bool,
     /// Whether statuses did not fit into the report. If so, a missing hook may still exist.
     pub(crate) has_omissions: bool,
+    /// The prefixes outside of which the omitted hooks cannot read, or `None` if no limit is known.
+    pub(crate) readable_prefixes: Option<Vec<(Api, String)>>,
     pub(crate) hooks: BTreeMap<Group, ReportedHook>,
     /// The status of the host's `hooks-from` source, which loads hook definitions from keys.
     pub(crate) source: Option<HookSource>,

@@ -347,6 +347,22 @@ fn an_incomplete_report_fails_a_change_without_undoing_it() {
 }
 
 #[test]
+fn an_incomplete_report_fails_no_change_that_its_host_cannot_read() {
+    let app = group("app");
+    for (prefix, outcome) in [(app.key.as_str(), "failed"), ("/other/", "succeeded")] {
+        let mut site = Site::new(6, "a");
+        set_omissions(&mut site, "full", true);
+        let report = site.hook_reports.hosts.get_mut("full").expect("a report");
+        report.readable_prefixes = Some(vec![(app.api, prefix.to_owned())]);
+
+        let change = site.write("port", 2);
+        site.update("a", 2);
+        site.wait(30);
+        assert_eq!(site.outcome(change), outcome);
+    }
+}
+
+#[test]
 fn a_change_waits_for_a_hook_that_only_a_later_report_has_room_for() {
     let mut site = Site::new(6, "a");
     set_omissions(&mut site, "full", true);

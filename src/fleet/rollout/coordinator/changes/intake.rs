@@ -119,7 +119,7 @@ fn cover_hooks(
         }
     }
     fleet.cover_loads(&mut record, change);
-    fleet.cover_unreported(&mut record, change.api);
+    fleet.cover_unreported(&mut record, change);
     record.lacks_reports = fleet.reports.is_incomplete;
     trials::observe(&mut record, fleet);
 

@@ -363,6 +363,21 @@ fn an_incomplete_report_fails_no_change_that_its_host_cannot_read() {
 }
 
 #[test]
+fn a_change_is_not_undone_if_an_omitted_status_may_hide_a_local_edit() {
+    for is_edited in [None, Some(false)] {
+        let mut site = Site::new(6, "a");
+        set_omissions(&mut site, "a", true);
+        site.facts.is_edited = is_edited;
+
+        let change = site.write("port", 2);
+        site.fail("a", 2, Phase::RolledBack);
+        site.wait(30);
+        assert_eq!(site.outcome(change), "failed");
+        assert_eq!(site.undone.is_empty(), is_edited.is_none());
+    }
+}
+
+#[test]
 fn a_change_waits_for_a_hook_that_only_a_later_report_has_room_for() {
     let mut site = Site::new(6, "a");
     set_omissions(&mut site, "full", true);

@@ -171,8 +171,10 @@ impl<'a> KnownHook<'a> {
 
     /// Returns whether the attempt that caused `halt` included an untried local edit.
     pub(super) fn was_edited_at(&self, halt: &Halt) -> bool {
-        let is_reported = || self.progress().is_some_and(|progress| progress.is_edited);
-        halt.hook.is_edited.unwrap_or_else(is_reported)
+        // An omitted status cannot rule an edit out.
+        let may_be_edited =
+            self.is_omitted() || self.progress().is_some_and(|progress| progress.is_edited);
+        halt.hook.is_edited.unwrap_or(may_be_edited)
     }
 
     /// Returns whether [`Self::was_edited_at`] depends on a report that has yet to arrive. A host on
@@ -182,7 +184,12 @@ impl<'a> KnownHook<'a> {
             let failed = progress.failure.as_ref().map_or(0, |failure| failure.index);
             progress.applied.max(failed) < halt.view.index
         });
-        halt.hook.is_edited.is_none() && is_behind && !self.is_silent()
+        halt.hook.is_edited.is_none() && (is_behind || self.is_omitted()) && !self.is_silent()
+    }
+
+    /// Returns whether the hook's status may be among those that did not fit into its host's report.
+    fn is_omitted(&self) -> bool {
+        self.reported.is_none() && self.report().is_some_and(|report| report.has_omissions)
     }
 
     /// Returns the hook's entry in its host's report, which can be older than its steps.

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::hooks::FleetHooks;
+use crate::api::Api;
 use crate::fleet::hook_source::{HookSource, SOURCE_NAME};
 use crate::fleet::rollout::coordinator::history::KeyChange;
 use crate::fleet::rollout::state::ChangeRecord;
@@ -80,22 +81,29 @@ impl<'a> FleetHooks<'a> {
     /// hook must succeed too. A hook is added only after its host has loaded it from the edited
     /// key.
     pub(super) fn cover_loaded_hooks(self, record: &mut ChangeRecord) {
+        let mut loads = BTreeSet::<(&str, Api, &str)>::new();
+        for covered in &record.covered {
+            let load = &covered.group;
+            if load.hook == SOURCE_NAME {
+                let hosts = covered.hosts.iter();
+                loads.extend(hosts.map(|host| (host.as_str(), load.api, load.key.as_str())));
+            }
+        }
+        if loads.is_empty() {
+            return;
+        }
+
         let mut loaded = Vec::new();
-
-        for (load, host) in record
-            .list_hooks()
-            .filter(|(group, _)| group.hook == SOURCE_NAME)
-        {
-            let Some((host, report)) = self.reports.hosts.get_key_value(host) else {
-                continue;
-            };
-
-            // Include only hooks that watch the same keyspace (v2 or v3) as this change, because
-            // indices from different keyspaces are not comparable.
-            let hooks = report.hooks.keys().filter(|group| {
-                group.api == load.api && report.hook_keys.get(&group.hook) == Some(&load.key)
-            });
-            loaded.extend(hooks.map(|group| (group, host)));
+        for (host, report) in &self.reports.hosts {
+            for group in report.hooks.keys() {
+                // Include only hooks that watch the same keyspace (v2 or v3) as this change, because
+                // indices from different keyspaces are not comparable.
+                if let Some(key) = report.hook_keys.get(&group.hook)
+                    && loads.contains(&(host.as_str(), group.api, key.as_str()))
+                {
+                    loaded.push((group, host));
+                }
+            }
         }
 
         for (group, host) in loaded {

@@ -29,6 +29,12 @@ const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// wake all waiting hosts after every turn.
 const PRECEDENCE_DELAY: Duration = Duration::from_secs(1);
 
+/// The share of each blocked request in a longer `PRECEDENCE_DELAY`. Woken hooks repeat their
+/// requests, which delays the next turn, and would so wake them all again.
+const PRECEDENCE_SPACING: Duration = Duration::from_millis(50);
+
+const PRECEDENCE_DELAY_MAX: Duration = Duration::from_secs(10);
+
 /// How often a member checks whether to end a hook's long poll, for example because the access
 /// rules have changed. Ending the poll makes the hook resend its last rollout request.
 const STEP_INTERVAL: Duration = Duration::from_secs(30);
@@ -102,7 +108,7 @@ impl TurnWatcher {
                 .is_some_and(oneshot::Sender::is_closed)
     }
 
-    fn update(&mut self, queue: &FleetQueue<'_>, now: Instant) {
+    fn update(&mut self, queue: &FleetQueue<'_>, now: Instant, precedence_delay: Duration) {
         let group = self.watch.group.as_ref();
         let known = &self.watch.known;
         let mut queue_status = queue.queue_status(&self.host, group);
@@ -113,7 +119,7 @@ impl TurnWatcher {
         {
             let same = earlier.filter(|(old, _)| *old == first);
             let since = same.map_or(now, |(_, since)| since);
-            if now - since < PRECEDENCE_DELAY && known.place == QueuePlace::Blocked {
+            if now - since < precedence_delay && known.place == QueuePlace::Blocked {
                 queue_status.place = QueuePlace::Blocked;
             }
             self.preceded = Some((first, since));
@@ -278,9 +284,16 @@ impl Service {
         let announced = |directory: &str| store.list_announced(directory);
         let queue = store.records().to_queue(&announced);
 
+        let blocked = watchers
+            .iter()
+            .filter(|watcher| watcher.watch.known.place == QueuePlace::Blocked);
+        let blocked_count = u32::try_from(blocked.count()).unwrap_or(u32::MAX);
+        let precedence_delay =
+            (PRECEDENCE_SPACING * blocked_count).clamp(PRECEDENCE_DELAY, PRECEDENCE_DELAY_MAX);
+
         let now = Instant::now();
         for watcher in watchers.iter_mut() {
-            watcher.update(&queue, now);
+            watcher.update(&queue, now, precedence_delay);
         }
         !queue.is_empty()
     }

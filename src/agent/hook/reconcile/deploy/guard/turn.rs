@@ -23,7 +23,7 @@ use crate::agent::rollout::deployer::ServiceProbe;
 use crate::agent::services::{list_announced, list_reported, read_complete_report};
 use crate::client::Fault;
 use crate::fleet::report::StepFailure;
-use crate::fleet::rollout::{HookFacts, Obstacle, QueueStatus, Request, RolloutStep};
+use crate::fleet::rollout::{HookFacts, Obstacle, QueuePlace, QueueStatus, Request, RolloutStep};
 
 /// The timeout for reporting a failure to the cluster before a rollback. It is short, because the
 /// rollback waits for the response.
@@ -41,6 +41,10 @@ const WATCH_PAUSE: Duration = Duration::from_secs(1);
 /// a time. Without a limit, the requests of many hooks could all time out in its queue, again and
 /// again.
 static REQUEST_SLOTS: Semaphore = Semaphore::const_new(8);
+
+/// The slots for the requests of hooks that the cluster has told to wait. They are separate, so that
+/// these hooks do not delay the hook that they are waiting for.
+static WAITER_SLOTS: Semaphore = Semaphore::const_new(4);
 
 /// A hook's in-memory state for taking part in its rollout.
 #[derive(Default)]
@@ -268,10 +272,16 @@ impl Guard {
     }
 
     async fn send(&mut self, request: &Request) {
+        let queue_status = self.deployer.machine().queue_status();
+        let slots = match queue_status.map(|status| status.place) {
+            Some(QueuePlace::Blocked | QueuePlace::Preceded | QueuePlace::Halted) => &WAITER_SLOTS,
+            Some(QueuePlace::Absent | QueuePlace::Ready) | None => &REQUEST_SLOTS,
+        };
+
         // An urgent request needs no slot, because a rollback is waiting for it.
         let (limit, _slot) = if request.is_urgent() {
             (URGENT_TIMEOUT, None)
-        } else if let Ok(slot) = timeout(REQUEST_TIMEOUT, REQUEST_SLOTS.acquire()).await {
+        } else if let Ok(slot) = timeout(REQUEST_TIMEOUT, slots.acquire()).await {
             (REQUEST_TIMEOUT, slot.ok())
         } else {
             let reason = "the cluster has not yet responded to the other hooks of this host";

@@ -243,3 +243,14 @@ def test_a_backup_with_outcomes_opens(programs, processes):
     [revealed] = call(member, "GET", f"/v2/history?id={bad['id']}&values=true&secrets=true")["changes"]
     assert revealed["keys"] == [{"key": "/config/lb/mode", "before": "good one", "after": "bad"}]
     assert "pausedAt" in call(member, "GET", "/v2/rollouts")["rollouts"][0]
+
+
+def test_a_backup_of_cluster_version_7_opens(programs, processes):
+    """The backup has a tracked prefix with a plain key and one from `set --secret`, and a rollout that root has paused."""
+    member = restore(programs, processes, "cluster-version-7/backup.snap")
+    secret, plain = call(member, "GET", "/v2/history?key=/config/app&values=true")["changes"]
+
+    assert plain["keys"] == [{"key": "/config/app/port", "after": "8080"}]
+    assert secret["keys"] == [{"key": "/config/app/password"}]
+    assert member.ctl("get", "/config/app/password") == "swordfish\n"
+    assert "pausedAt" in call(member, "GET", "/v2/rollouts")["rollouts"][0]

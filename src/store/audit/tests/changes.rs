@@ -246,3 +246,24 @@ fn the_history_of_a_key_points_out_a_truncated_record_that_may_omit_it() {
     assert!(!read("/s/a"));
     assert!(!read("/r"));
 }
+
+#[test]
+fn a_conditional_apply_keeps_its_bytes() {
+    let stored = include_bytes!("../../../../tests/data/cluster-version-7/apply-after.command");
+    let encoded = codec::encode_history_command(&HistoryCommand {
+        token: [7, 1],
+        caller: Principal::Root,
+        order: HistoryOperation::Apply(ApplyRequest {
+            wanted: to_wanted(Api::V3, "site.yaml", "/t", "x"),
+            message: "why".to_owned(),
+            undo_on_failure: true,
+            after: Some(300),
+            ..ApplyRequest::default()
+        }),
+    });
+    assert_eq!(encoded.to_vec(), stored.to_vec());
+
+    let mut site = Site::at(ClusterVersion::V7, Api::V3);
+    site.send(stored);
+    assert!(site.store.find_stored(Api::V3, b"/t/a").is_some());
+}

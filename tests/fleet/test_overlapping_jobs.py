@@ -1,12 +1,13 @@
 """Guarded jobs queue behind the open changes of their hooks, and succeed only if their whole file is in force. Needs root."""
 
 import json
+import signal
 
 import pytest
 from fixture.hook_group import HOOKS, HookGroup
 from fixture.keys_file import PREFIX
 from fixture.pipeline import BALANCER, FIRST, Job, Pipeline
-from fixture.processes import TIMEOUT, wait_for
+from fixture.processes import TIMEOUT, pause, wait_for
 
 WARNING = "an automatic undo may be impossible"
 
@@ -138,3 +139,63 @@ def test_an_edit_of_a_hook_and_a_change_of_its_keys_wait_for_each_other(programs
     assert [job.wait(2 * TIMEOUT) for job in jobs] == [0, 5]
     group.ctl("diff", group.commit(group.to_hook("B", "slow"), "2"))
     assert group.hosts[0].read() == "B2"
+
+
+def test_a_repeated_job_is_not_failed_by_the_bad_job_behind_it(ci):
+    host = ci.add_host("w1")
+    first, gate = ci.start_held_job(host, "good")
+    repeated = ci.start_job(value="good")
+    repeated.wait_for_text("w1:")
+
+    # Let the bad job be the first to notice that the good change has ended.
+    pause(repeated.process)
+    gate.unlink()
+    first.finish(0)
+    bad, gate = ci.start_held_job(host, "bad")
+    repeated.process.send_signal(signal.SIGCONT)
+    wait_for(lambda: "w1:" in repeated.read_output().partition("w1: applied")[2], "the repeated job sees the next turn")
+
+    gate.unlink()
+    bad.finish(5)
+    repeated.finish(0)
+    assert host.read() == "good"
+
+
+def test_the_wait_for_an_undo_fails_if_that_undo_has_succeeded_and_was_undone(ci, processes):
+    host = ci.add_host("w1")
+    job = ci.start_job(value="good")
+    job.finish(0)
+
+    gate = host.flag("hold-first")
+    waiting = processes.start("undo", *ci.etcdctl, "undo", str(job.change), "--wait")
+    wait_for(lambda: "w1:" in processes.read_log("undo"), "the command follows its undo")
+    undo = ci.list_changes()[0]["id"]
+
+    pause(waiting)
+    gate.unlink()
+    wait_for(lambda: ci.read_outcome(undo) == {"kind": "succeeded"}, "the undo succeeds", interval=0.2)
+    ci.ctl("undo", str(undo))
+    waiting.send_signal(signal.SIGCONT)
+
+    assert waiting.wait(TIMEOUT) == 5
+    assert f"change {undo} was undone" in processes.read_log("undo")
+
+
+def test_rollout_wait_fails_if_another_hook_gets_the_awaited_change_undone(ci, processes):
+    host = ci.add_host("w1")
+    balancer = ci.add_host("lb", BALANCER, rollout=None)
+    gate, balancer_gate = host.flag("hold-good"), balancer.flag("hold-bad")
+    job = ci.start_job(value="good", balancer="bad")
+    host.wait_for_count("begins", "good")
+
+    waiting = processes.start("wait", *ci.etcdctl, "rollout", "wait", PREFIX)
+    wait_for(lambda: "w1:" in processes.read_log("wait"), "the command follows the rollout")
+    pause(waiting)
+    gate.unlink()
+    host.wait_until_settled("good")
+    balancer_gate.unlink()
+    job.finish(5)
+    waiting.send_signal(signal.SIGCONT)
+
+    assert waiting.wait(TIMEOUT) == 5
+    assert f"change {job.change} was undone" in processes.read_log("wait")

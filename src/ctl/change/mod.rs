@@ -5,6 +5,7 @@ mod check;
 pub(super) mod diff;
 mod file;
 mod hook_keys;
+mod later_jobs;
 mod legacy_queue;
 mod legacy_wait;
 mod queue;

@@ -228,7 +228,7 @@ fn list_affected_keys(
     changed.chain(watched.iter().cloned()).collect()
 }
 
-async fn fetch_queue(
+pub(super) async fn fetch_queue(
     session: &Session,
     wanted: &WantedKeys,
     query: &ChangeQueueQuery,

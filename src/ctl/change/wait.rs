@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use super::later_jobs::LaterJobs;
 use super::report::ChangeReport;
 use super::whole_file::AppliedFile;
 use crate::api::Api;
@@ -97,7 +98,7 @@ impl ChangeWait<'_> {
                 None => NO_CHANGE.to_owned(),
             };
 
-            let waited = self.wait_for_keys(&hooks.rollouts, deadline).await?;
+            let waited = Box::pin(self.wait_past_later_jobs(hooks, deadline)).await?;
             waited.to_result().map_err(|exit| add_note(exit, &note))?;
             if waited.has_skipped_all() {
                 return Err(Exit::incomplete(
@@ -176,6 +177,42 @@ impl ChangeWait<'_> {
         deadline: WaitDeadline,
     ) -> Result<WaitReport, Exit> {
         let waited = rollouts.wait(self.session, deadline).await;
+        self.report_wait(waited)
+    }
+
+    /// Waits as [`Self::wait_for_keys`] does, but starts again if another job may have caused the
+    /// failure.
+    async fn wait_past_later_jobs(
+        &mut self,
+        hooks: &AwaitedHooks,
+        mut deadline: WaitDeadline,
+    ) -> Result<WaitReport, Exit> {
+        let mut later_jobs = LaterJobs::default();
+
+        loop {
+            let waited = hooks.rollouts.wait(self.session, deadline.clone()).await;
+            let has_failed = waited
+                .as_ref()
+                .is_ok_and(|report| report.to_result().is_err());
+
+            // If the other jobs cannot be read, report the failure that is known.
+            let should_repeat = match self.file {
+                Some(file) if has_failed => {
+                    later_jobs.wait(file, &mut deadline).await.unwrap_or(false)
+                }
+                Some(_) | None => false,
+            };
+            if !should_repeat {
+                return self.report_wait(waited);
+            }
+            print_progress(
+                self.session,
+                "another job has run; checking the hosts again",
+            );
+        }
+    }
+
+    fn report_wait(&mut self, waited: Result<WaitReport, Exit>) -> Result<WaitReport, Exit> {
         let waited = waited.map_err(|exit| self.explain_error(exit))?;
 
         self.report

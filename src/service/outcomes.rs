@@ -140,6 +140,15 @@ impl Survey<'_> {
 
             progress.outcome = Some(record.outcome.clone());
             progress.undone_by = record.undone_by;
+
+            // A success ends the client's wait, so include an undo that the leader has yet to process.
+            if record.outcome == ChangeOutcome::Succeeded && record.undone_by.is_none() {
+                progress.undone_by = self
+                    .store
+                    .list_changes(self.state.last_change)
+                    .find(|later| later.undoes == Some(change.id))
+                    .map(|undo| undo.id);
+            }
         } else if self.awaits_leader(change, &scopes) {
             progress.outcome = Some(ChangeOutcome::InProgress);
         }

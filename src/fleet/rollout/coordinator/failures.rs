@@ -7,7 +7,7 @@ use super::rules::Rule;
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{
     Availability, Failure, FleetState, Halt, HaltKind, Participant, Priority, RecoveryFailure,
-    Rollout, SetAside, Watch,
+    Redundancy, Rollout, SetAside, Watch,
 };
 use crate::fleet::rollout::{Cause, Group, HookFacts, Phase, View};
 
@@ -187,6 +187,15 @@ pub(super) fn count_failing_peers(
             .any(|(_, participant)| may_have_harmed(participant, peer));
         if is_absent || is_untrusted_outsider || is_touched || fails_with_change(state, group, peer)
         {
+            continue;
+        }
+
+        // The former holder of a role fails its check because `host` has the role now.
+        let is_demoted = peer.instance.redundancy == Redundancy::Alone
+            && state
+                .instance(host, key)
+                .is_some_and(|own| own.health.is_passing());
+        if is_demoted {
             continue;
         }
 

@@ -174,20 +174,31 @@ impl Checker<'_> {
             return finding.at(hook.locate_setting(None, "vars"));
         };
 
+        let value = self.find_blamed_value(message);
         let is_hidden = self.proposal.hides_values && self.is_changed(&template.key);
         if is_hidden || self.is_secret(&template.key).await.unwrap_or(true) {
             finding.text = SecretTemplates(vec![template.name.clone()]).hide(message);
+            if let Some(value) = &value {
+                finding.text += &format!(" (key {})", value.key);
+            }
         }
 
-        // Name the value too, because the template may belong to another file than the change.
+        // Add the value's place too, because the template may belong to another file than the change.
         let line = parse_line(body, &format!("{}:", template.name));
-        let value_key = body
-            .rsplit_once("(key ")
-            .and_then(|(_, rest)| rest.split([',', ')']).next());
         finding
             .at(hook.locate_line(template, line))
-            .at(value_key.map(|key| Place::new(key, None)))
+            .at(value)
             .at(hook.locate_setting(Some(template.index), "source-key"))
+    }
+
+    /// Returns the key that a message of the engine blames, if the proposal has that key.
+    fn find_blamed_value(&self, message: &str) -> Option<Place> {
+        let (_, rest) = message.rsplit_once("(key ")?;
+        let key = rest.split([',', ')']).next()?;
+        if !self.wanted.contains_key(key) {
+            return None;
+        }
+        Some(Place::new(key, None))
     }
 
     async fn add_warnings(
@@ -232,7 +243,10 @@ impl Checker<'_> {
             let caveat = "checked only in part, without all of the host's keys and environment: ";
             finding.text.insert_str(0, caveat);
         }
-        self.add(finding.with_origin(origin));
+
+        // Search the whole error, because a hidden reason no longer names its key.
+        let value = self.find_blamed_value(&error.to_string());
+        self.add(finding.at(value).with_origin(origin));
     }
 
     fn explain_missing_text(

@@ -52,7 +52,7 @@ wait: {min: 0}
 MISTAKES = [
     ("{{ name }}", "{{ nmae }}", "conf.j2:2", "`nmae`"),
     ("port + 1", "prot", "site.yaml:12", "`prot`"),
-    ("{{ port }}", "{{ port }", "hook.yaml:12", "syntax error"),
+    ("{{ port }}", "{{ port }", "hook.yaml:12", "unexpected `}`"),
     ("value: one", r'value: "a\nb"', "hook.yaml:12", "safe"),
     ("app/conf", "app/cnof", "hook.yaml:5", "/config/app/cnof has no value"),
     ("/config/vault]", "/config/vault, /private]", "hook.yaml:1", "w1 may not read /private"),

@@ -40,6 +40,8 @@ pub(super) struct Notify {
     sent: RefCell<String>,
     /// The publisher that sends the hooks' status to this host's daemon; `None` for `exec-watch`.
     publisher: Option<Publisher>,
+    /// Whether this process runs only the hooks that its command line names.
+    pub(super) is_standalone: bool,
     /// A signal that makes `maintain` report the hooks' status without waiting for the regular
     /// interval.
     urgent_change: tokio::sync::Notify,
@@ -56,6 +58,7 @@ impl Notify {
             directory: directory.map(PathBuf::from),
             sent: RefCell::default(),
             publisher: None,
+            is_standalone: false,
             urgent_change: tokio::sync::Notify::new(),
         }
     }
@@ -247,6 +250,13 @@ impl Notify {
         }
 
         if let Some(publisher) = &self.publisher {
+            for follower in items
+                .hooks
+                .iter_mut()
+                .filter_map(|item| item.follower.as_mut())
+            {
+                follower.is_standalone = self.is_standalone;
+            }
             publisher.set(items);
         }
     }

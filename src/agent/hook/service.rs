@@ -87,7 +87,9 @@ pub(crate) async fn run_hooks(
         .keys()
         .cloned()
         .chain(is_empty.then(|| SOURCE_NAME.to_owned()));
-    let notify = Notify::new(names, Some(&set.state)).with_publisher(Publisher::start(&client));
+    let mut notify = Notify::new(names, Some(&set.state)).with_publisher(Publisher::start(&client));
+    notify.is_standalone = set.names.is_some();
+
     let mut service = Service {
         notify: Rc::new(notify),
         is_single: set.names.as_ref().is_some_and(|names| names.len() == 1),

@@ -81,6 +81,9 @@ pub(crate) struct FollowerFacts {
     /// Whether the hook is currently unable to apply changes.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_failing: bool,
+    /// Whether the hook was started by name, as by `etcd-hook@NAME`, rather than with all hooks.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_standalone: bool,
 }
 
 /// A query for the hooks that watch `key`, but have not yet applied a change to it.

@@ -69,6 +69,7 @@ impl<'a> FollowerSurvey<'a> {
                     recursive: follower.facts.recursive,
                 },
                 daemon_started: report.started,
+                is_standalone: follower.facts.is_standalone,
                 presence: FollowerPresence::Running,
                 listed: listed.unwrap_or_default(),
             };
@@ -126,10 +127,11 @@ pub(super) fn is_away(report: &Report, hook: &str, record: &FollowerRecord) -> b
     let hooks = &report.items.hooks;
     let Some(item) = hooks.iter().find(|item| item.name == hook) else {
         // A daemon loses the status of a stopped hook when it restarts, and after an hour. So a
-        // missing status shows a removal only if a running hook service has left it out.
+        // missing status shows a removal only if the hook's own service has left it out.
         let was_dropped_while_running =
             record.presence == FollowerPresence::Running && record.daemon_started == report.started;
-        let is_removed = was_dropped_while_running || hooks.iter().any(is_running);
+        let is_service_running = !record.is_standalone && hooks.iter().any(is_running);
+        let is_removed = was_dropped_while_running || is_service_running;
         return !is_removed || report.items.omitted > 0;
     };
 
@@ -223,5 +225,27 @@ mod tests {
         assert!(judge(&none, 2, Running, 0), "the daemon has restarted");
         assert!(judge(&none, 1, Awaited, 0), "the status has expired");
         assert!(judge(&other, 1, Running, 1), "the status does not fit");
+    }
+
+    #[test]
+    fn another_hook_says_nothing_about_a_standalone_follower() {
+        let record = FollowerRecord {
+            daemon_started: 1,
+            is_standalone: true,
+            presence: Awaited,
+            ..FollowerRecord::default()
+        };
+
+        for (name, state, expected) in [
+            ("motd", "up to date", true),
+            ("nginx", "not running", false),
+        ] {
+            let report = json!({
+                "name": "lb", "role": "worker", "version": "0.5.0", "started": 2,
+                "hooks": [{"name": name, "state": state, "level": "ok"}],
+            });
+            let report: Report = serde_json::from_value(report).expect("a report");
+            assert_eq!(is_away(&report, "nginx", &record), expected, "{name}");
+        }
     }
 }

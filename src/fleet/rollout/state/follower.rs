@@ -25,6 +25,9 @@ pub(crate) struct FollowerRecord {
     pub(crate) scope: KeyScope,
     /// The start time of the daemon that last reported the hook as running.
     pub(crate) daemon_started: i64,
+    /// Whether the hook was started by name, so that the host's other hooks can run without it.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_standalone: bool,
     pub(crate) presence: FollowerPresence,
     /// The instances that are certain to be on the follower's list, by their normalized keys. The
     /// real list may have further instances.

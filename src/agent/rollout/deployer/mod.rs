@@ -219,6 +219,15 @@ impl Deployer {
         let is_ending = self.is_ending(&action, facts);
 
         match action {
+            // Without `rollout`, the machine begins a change by itself. Exit instead of saving that
+            // change, because a retiring hook would abandon it and begin it again forever.
+            Action::Save(Progress::Changing(_))
+                if is_ending && facts.stop == Some(Stop::Retire) =>
+            {
+                self.machine.abandon();
+                Task::Exit
+            }
+
             // A hook that is ending starts no new work, but still saves and reports its progress.
             Action::Save(progress) => Task::Save(progress),
             Action::Send(request) if !matches!(request.step, RolloutStep::Ask { .. }) => {

@@ -195,6 +195,25 @@ fn a_retiring_hook_rolls_back_and_reports_before_it_exits() {
 }
 
 #[test]
+fn a_retiring_hook_without_rollout_leaves_newer_keys_to_its_successor() {
+    let facts = HostFacts {
+        stop: Some(Stop::Retire),
+        ..HostFacts::default()
+    };
+    let now = Instant::now();
+    let mut deployer = Deployer::new(
+        Settings::default(),
+        Progress::Settled,
+        Evidence::default(),
+        &facts,
+    );
+    deployer.saved(Ok::<(), &str>(()), now);
+    deployer.observe(View::default(), Comparison::default());
+
+    assert!(matches!(deployer.next(&facts, now), Task::Exit));
+}
+
+#[test]
 fn lost_files_restart_only_a_service_that_is_down_on_a_host_that_is_not_drained() {
     for (passes, is_drained, restarts) in [
         (false, false, true),

@@ -99,7 +99,7 @@ pub(crate) async fn review<'a>(
 
     checker.check_ciphertext(&hooks);
     checker.check_unread_vars(&hooks);
-    checker.check_rights(&changed, &hooks).await?;
+    checker.check_rights(&changed, &hooks).await;
 
     checker.findings.sort_by_key(|finding| finding.severity);
     let edited = hooks.into_iter().filter(|hook| hook.is_changed);

@@ -8,7 +8,6 @@ use super::finding::{Finding, Place, Severity, join_names};
 use super::hooks::{CheckedHook, CheckedTemplate};
 use crate::agent::hook::HOST;
 use crate::api::Api;
-use crate::client::RecordError;
 use crate::fleet::hook_keys::{HostRight, KeyUse, to_hook_name};
 use crate::watched::tree::is_within;
 
@@ -21,11 +20,7 @@ struct HookNeeds<'h> {
 
 impl Checker<'_> {
     /// Warns of each right that the change makes necessary, and that a host lacks.
-    pub(super) async fn check_rights(
-        &mut self,
-        changes: &[HookChange<'_>],
-        hooks: &[CheckedHook],
-    ) -> Result<(), RecordError> {
+    pub(super) async fn check_rights(&mut self, changes: &[HookChange<'_>], hooks: &[CheckedHook]) {
         let mut needs = Vec::from_iter(changes.iter().filter_map(list_hook_needs));
         needs.extend(
             hooks
@@ -35,7 +30,7 @@ impl Checker<'_> {
 
         let rights = needs.iter().flat_map(|hook| &hook.rights);
         let rights = BTreeSet::from_iter(rights.map(|(right, _)| right.clone()));
-        let denied = self.fetch_denied(&Vec::from_iter(rights)).await?;
+        let denied = self.fetch_denied(&Vec::from_iter(rights)).await;
 
         for hook in needs {
             for (right, place) in hook.rights {
@@ -51,7 +46,6 @@ impl Checker<'_> {
                 }
             }
         }
-        Ok(())
     }
 
     fn list_template_needs<'h>(&self, hook: &'h CheckedHook) -> Option<HookNeeds<'h>> {
@@ -93,21 +87,29 @@ impl Checker<'_> {
     async fn fetch_denied(
         &mut self,
         rights: &[HostRight],
-    ) -> Result<BTreeMap<String, BTreeSet<HostRight>>, RecordError> {
+    ) -> BTreeMap<String, BTreeSet<HostRight>> {
         let mut denied: BTreeMap<String, BTreeSet<HostRight>> = BTreeMap::new();
 
         for batch in rights.chunks(HostRight::PER_REQUEST) {
-            let groups = self.client.fetch_host_rights(batch).await?;
+            let groups = match self.client.fetch_host_rights(batch).await {
+                Ok(groups) => groups,
+                Err(error) => {
+                    let text = format!("the rights of hosts were not checked: {error}");
+                    self.add(Finding::warning(text));
+                    return denied;
+                }
+            };
+
             for host in groups.into_iter().flat_map(|group| group.hosts) {
                 let Some(lacking) = host.denied else {
                     let text = "the rights of hosts were not checked, which needs credentials and members of release 0.5.0";
                     self.add(Finding::new(Severity::Note, text.to_owned()));
-                    return Ok(denied);
+                    return denied;
                 };
                 denied.entry(host.name).or_default().extend(lacking);
             }
         }
-        Ok(denied)
+        denied
     }
 }
 

@@ -68,8 +68,11 @@ impl Checker<'_> {
                 return Vec::new();
             }
 
-            let is_refused =
-                template.is_none_or(|failed| !failed.is_inline && self.is_changed(&failed.key));
+            // A failure that names no template, as when no process can be started, concerns all.
+            let is_refused = match template {
+                Some(failed) => self.is_changed_source(failed),
+                None => new.iter().any(|failed| self.is_changed_source(failed)),
+            };
             // Still render an unchanged key, because reaching its mistake refuses the change.
             if is_refused || template.is_some_and(|failed| failed.is_inline) {
                 remove_failed(&mut usable, template);
@@ -157,6 +160,11 @@ impl Checker<'_> {
     ) {
         let finding = self.locate_message(hook, severity, message).await;
         self.add(finding.with_origin(origin));
+    }
+
+    /// Returns whether the template is in a `source-key` that the change writes.
+    fn is_changed_source(&self, template: &CheckedTemplate) -> bool {
+        !template.is_inline && self.is_changed(&template.key)
     }
 
     async fn locate_message(

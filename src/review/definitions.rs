@@ -36,13 +36,17 @@ pub(super) struct Definition {
     mapping: Node,
 }
 
+/// The reason why a value is not a hook. It may quote the value.
+pub(super) struct InvalidHook(String);
+
 impl Definition {
-    pub(super) fn parse(api: Api, key: &str, value: &[u8]) -> Result<Self, String> {
-        let hook = parse_key_hook(api, key, value).map_err(|error| error.to_string())?;
+    pub(super) fn parse(api: Api, key: &str, value: &[u8]) -> Result<Self, InvalidHook> {
+        let hook =
+            parse_key_hook(api, key, value).map_err(|error| InvalidHook(error.to_string()))?;
         let text = String::from_utf8_lossy(value)
             .trim_start_matches(BOM)
             .to_owned();
-        let (mapping, _) = read_first(&text).map_err(|error| error.cause)?;
+        let (mapping, _) = read_first(&text).map_err(|error| InvalidHook(error.cause))?;
 
         Ok(Self {
             key: key.to_owned(),
@@ -164,7 +168,7 @@ impl<'a> Checker<'a> {
                 self.check_name(change);
                 return Some(Arc::new(definition));
             }
-            Err(reason) => reason,
+            Err(InvalidHook(reason)) => reason,
         };
         if self.proposal.hides_values {
             reason = hide_details(&reason);

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::drain::{CHECK_TIMEOUT, DrainWatch, HostState};
-use crate::agent::hook::Api;
+use crate::api::Api;
 use crate::client::Client;
 use crate::client::report::Publisher;
 use crate::fleet::report::{DRAINED, HOLDING, Item, Items, Level};

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Code;
 
 use super::tie::{Contender, Turn};
-use crate::agent::hook::Api;
+use crate::api::Api;
 use crate::client::error_code::{NOT_A_DIRECTORY, NOT_FOUND};
 use crate::client::v3::{self, is_etcd_3, prefix_end};
 use crate::client::{Cause, Client, Error, Fault, Get, LocalDaemon, Node, Request, clean_key};

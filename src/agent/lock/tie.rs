@@ -11,7 +11,7 @@
 //!   yields to the v2 contender. This prevents deadlock, and makes the keyspaces alternate.
 //! - Other programs, including etcd's own `etcdctl`, never yield, so this program waits for them.
 
-use crate::agent::hook::Api;
+use crate::api::Api;
 
 /// The prefix of a list of IDs in a lock key's value, as in `after=12,34`. The key's owner lets the
 /// listed processes go first. They hold or want the same lock in the other keyspace (v2 or v3).

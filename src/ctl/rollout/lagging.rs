@@ -1,21 +1,13 @@
-//! Waits for the hooks that lack values of a keys file, but that the job's own change did not reach.
+//! Tracks the hooks that lack values of a keys file. `catch_up` waits for them.
 
 use std::collections::BTreeSet;
 
-use tokio::time::{Instant, sleep};
-
-use super::deadline::WaitDeadline;
-use super::explain::indent;
-use super::follow::AwaitedHooks;
-use super::hooks::{DETAILED_FAILURES_MAX, detail_hook, is_unfinished, summarize_hook};
-use super::wait::{POLL_INTERVAL, RESTART_GRACE, RETRY_GRACE};
-use crate::ctl::Exit;
-use crate::ctl::session::Session;
+use super::hooks::is_unfinished;
 use crate::fleet::rollout::{Group, HookResult, HookStage};
 
 /// The hooks that are not known to have applied the awaited prefixes, each with its host.
 #[derive(Clone, Default)]
-pub(crate) struct LaggingHooks(BTreeSet<(Group, String)>);
+pub(crate) struct LaggingHooks(pub(super) BTreeSet<(Group, String)>);
 
 impl LaggingHooks {
     pub(crate) fn add_unfinished(&mut self, hooks: &[HookResult]) {
@@ -28,73 +20,8 @@ impl LaggingHooks {
             self.0.remove(&to_id(hook));
         }
     }
-
-    /// Waits until each hook has caught up once. Returns the reason if some have failed instead, or
-    /// if the time is over.
-    pub(crate) async fn wait(
-        mut self,
-        session: &Session,
-        awaited: &AwaitedHooks,
-        deadline: &mut WaitDeadline,
-    ) -> Result<Option<String>, Exit> {
-        let mut last_pending = Instant::now();
-
-        while !self.0.is_empty() {
-            let progress = awaited.fetch_present(session, deadline).await?;
-            let mut hooks = progress.list_lagging().to_vec();
-            hooks.retain(|hook| is_unfinished(hook.stage) && self.0.contains(&to_id(hook)));
-
-            // A hook has caught up if the member lists it as finished, or knows that it is gone.
-            let mut remaining = BTreeSet::from_iter(hooks.iter().map(to_id));
-            if progress.lacks_reports {
-                let listed = BTreeSet::from_iter(progress.hooks.iter().map(to_id));
-                remaining.extend(self.0.difference(&listed).cloned());
-            }
-            if remaining.len() < self.0.len() {
-                self.0 = remaining;
-                deadline.note_progress();
-                continue;
-            }
-
-            if hooks.is_empty() || hooks.iter().any(|hook| hook.stage.is_pending()) {
-                last_pending = Instant::now();
-            }
-            let may_restart = hooks.iter().any(|hook| hook.stage == HookStage::Unable);
-            let grace = if may_restart {
-                RESTART_GRACE
-            } else {
-                RETRY_GRACE
-            };
-            if last_pending.elapsed() >= grace {
-                let summary = "not all hooks have applied its other keys".to_owned();
-                return Ok(Some(explain(session, summary, &hooks).await));
-            }
-
-            let read = || awaited.rollouts.fetch(session, &[]);
-            let overview = deadline.retry(session, read).await?;
-            let overview = awaited.rollouts.selection.filter(overview)?;
-            if deadline.check(session, &overview, &hooks).await {
-                let summary = format!("the rollout of its other keys is {}", deadline.describe());
-                return Ok(Some(explain(session, summary, &hooks).await));
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        Ok(None)
-    }
 }
 
-fn to_id(hook: &HookResult) -> (Group, String) {
+pub(super) fn to_id(hook: &HookResult) -> (Group, String) {
     (hook.group.clone(), hook.host.clone())
-}
-
-async fn explain(session: &Session, summary: String, hooks: &[HookResult]) -> String {
-    let mut lines = vec![summary];
-
-    for (position, hook) in hooks.iter().enumerate() {
-        lines.push(summarize_hook(hook));
-        if position < DETAILED_FAILURES_MAX {
-            lines.extend(indent(detail_hook(session, hook, 0).await));
-        }
-    }
-    lines.join("\n")
 }

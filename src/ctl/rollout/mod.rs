@@ -1,6 +1,7 @@
 //! `etcdctl rollout`: shows, pauses, resumes and waits for the changes that hosts apply in turns.
 
 pub(super) mod blockers;
+mod catch_up;
 mod deadline;
 pub(super) mod explain;
 pub(super) mod faults;

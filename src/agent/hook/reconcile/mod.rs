@@ -32,6 +32,7 @@ mod plan_warnings;
 pub(super) mod rendering;
 mod run;
 mod schedule;
+mod secrecy_cache;
 mod service_names;
 pub(super) mod storage;
 mod versions;

@@ -44,17 +44,23 @@ impl EditedVerify {
     }
 }
 
+/// The result of one run of an edited `verify`.
+pub(crate) enum VerifyResult {
+    Passed,
+    Failed(String),
+    Cancelled,
+}
+
 impl Deployer {
-    /// Records the result of [`Task::TestVerify`](super::Task::TestVerify), which is `None` if the
-    /// run was cancelled.
-    pub(crate) fn tested_verify(&mut self, result: Option<Result<(), String>>, now: Instant) {
+    /// Records the result of [`Task::TestVerify`](super::Task::TestVerify).
+    pub(crate) fn tested_verify(&mut self, result: VerifyResult, now: Instant) {
         match (result, &mut self.edited_verify) {
-            (Some(Ok(())), _) => self.accept_verify(),
-            (Some(Err(reason)), Some(edited)) => {
+            (VerifyResult::Passed, _) => self.accept_verify(),
+            (VerifyResult::Failed(reason), Some(edited)) => {
                 edited.failure = Some(reason);
                 edited.retry.back_off(now);
             }
-            (None, _) | (_, None) => {}
+            (VerifyResult::Cancelled, _) | (_, None) => {}
         }
         self.machine.repeat(now);
     }

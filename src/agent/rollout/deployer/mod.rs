@@ -24,6 +24,7 @@ use std::fmt::Display;
 use std::time::{Duration, Instant};
 
 use self::edited_verify::EditedVerify;
+pub(crate) use self::edited_verify::VerifyResult;
 use self::first_run::FirstRun;
 pub(crate) use self::inputs::{Comparison, Fault, FaultKind, HostFacts, ServiceProbe, Settings};
 use self::repair::Repair;

@@ -157,8 +157,10 @@ fn a_host_is_not_up_to_date_until_its_edited_verify_passes() {
     let mut host = Host::start("old", true);
     host.deployer.hear(Some(QueueStatus::default()), host.now);
     assert!(matches!(host.next(), Task::TestVerify));
-    host.deployer
-        .tested_verify(Some(Err(String::from("exit 1"))), host.now);
+    host.deployer.tested_verify(
+        super::VerifyResult::Failed(String::from("exit 1")),
+        host.now,
+    );
     assert!(matches!(
         host.answer(Verdict::Accepted, false),
         RolloutStep::Unable { .. }
@@ -166,7 +168,8 @@ fn a_host_is_not_up_to_date_until_its_edited_verify_passes() {
 
     host.now += Duration::from_secs(1);
     assert!(matches!(host.next(), Task::TestVerify));
-    host.deployer.tested_verify(Some(Ok(())), host.now);
+    host.deployer
+        .tested_verify(super::VerifyResult::Passed, host.now);
     assert!(matches!(
         host.answer(Verdict::Accepted, false),
         RolloutStep::Applied { .. }

@@ -3,37 +3,23 @@
 //! The template engine never quotes a value, but it does quote the template. A password that a hook
 //! delivers by `source-key` is a template too, so its messages keep only the key and the line.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
-
-use tokio::time::timeout;
+use std::sync::Arc;
 
 use super::prepare::Prepared;
 use super::render::{PrepareError, name_inline_template};
-use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::hook::reconcile::keys::tree::{Tree, clean};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::schema::file::Hook;
 use crate::agent::hook::schema::template::TemplateText;
-use crate::api::Api;
 use crate::client::Client;
 use crate::template::engine::RenderError;
 use crate::template::sandbox::SandboxError;
 
 const HIDDEN: &str = "the reason is hidden, since it may quote a secret template";
 
-/// The longest time by which a question to the cluster delays a rendering.
-const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// The names by which messages refer to secret templates.
 #[derive(Default)]
 pub(crate) struct SecretTemplates(pub(crate) Vec<String>);
-
-/// Whether each template key is secret, with the digest of the value for which the cluster said so.
-/// It saves a request for each rendering of a template that always warns.
-#[derive(Debug, Default)]
-pub(crate) struct SecrecyCache(Mutex<BTreeMap<String, (String, bool)>>);
 
 impl SecretTemplates {
     /// Selects the templates of a hook whose text is in a key for which `is_secret` holds.
@@ -98,26 +84,6 @@ impl SecretTemplates {
         {
             *error = Arc::new(hidden);
         }
-    }
-}
-
-impl SecrecyCache {
-    async fn is_secret(&self, client: &Client, api: Api, key: &str, value: &[u8]) -> bool {
-        let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let version = digest([value]);
-        let known = lock().get(key).cloned();
-        if let Some((known_version, is_secret)) = known
-            && known_version == version
-        {
-            return is_secret;
-        }
-
-        // Without a response, hide the message this time.
-        let Ok(Ok(is_secret)) = timeout(QUERY_TIMEOUT, client.is_secret_key(api, key)).await else {
-            return true;
-        };
-        lock().insert(key.to_owned(), (version, is_secret));
-        is_secret
     }
 }
 

@@ -9,6 +9,7 @@ use crate::agent::hook::reconcile::deploy::process::TurnProcess;
 use crate::agent::hook::reconcile::rendering::prepare::Prepared;
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::status;
+use crate::agent::rollout::deployer::VerifyResult;
 
 impl Guard {
     /// Tests an edited `verify` by running it once, and reports the result. Does not run the hook's
@@ -21,10 +22,10 @@ impl Guard {
         let result = match outcome {
             Some(outcome) if outcome.is_success() => {
                 self.print("the edited verify has passed");
-                Some(Ok(()))
+                VerifyResult::Passed
             }
-            Some(outcome) => Some(Err(self.reject_verify(&outcome).await)),
-            None => None,
+            Some(outcome) => VerifyResult::Failed(self.reject_verify(&outcome).await),
+            None => VerifyResult::Cancelled,
         };
         self.deployer.tested_verify(result, Instant::now());
     }

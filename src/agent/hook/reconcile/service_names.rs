@@ -59,7 +59,7 @@ impl ServiceNames {
                     self.matched.insert(name);
                 } else if let Some(unit) = find_unprotected(&other_units, services, announcers) {
                     warnings.push(format!(
-                        "`services` names {name}, which has no announcer, but the command stops the announced {unit}, \
+                        "`services` names {name}, which has no announcer, but the command may stop the announced {unit}, \
                          so a turn counts as affecting all services; add {unit} to `services`"
                     ));
                 }
@@ -76,15 +76,27 @@ fn is_named(announcer: &Item, name: &str) -> bool {
     matches_service_name(name, announcer.key_or_name(), to_unit(announcer))
 }
 
-/// Lists the units outside `services` that `command` stops or restarts with `systemctl`.
+/// Lists the units outside `services` that `command` may stop or restart with `systemctl` or `service`.
 fn list_other_stopped_units<'a>(command: &'a str, services: &[String]) -> Vec<&'a str> {
     let mut units: Vec<&str> = Vec::new();
     for call in command.split([';', '&', '|', '\n']) {
-        let operands = call
+        let words = call
             .split_whitespace()
-            .map(|word| word.trim_matches(['"', '\'', '(', ')']))
+            .map(|word| word.trim_matches(['"', '\'', '(', ')']));
+
+        let mut arguments = words
+            .clone()
+            .skip_while(|word| word.rsplit('/').next() != Some("service"))
+            .skip(1);
+        if let Some(unit) = arguments.next()
+            && arguments.next().is_some_and(may_stop)
+        {
+            units.push(unit.trim_end_matches(".service"));
+        }
+
+        let operands = words
             .skip_while(|word| !word.ends_with("systemctl"))
-            .skip_while(|word| !matches!(*word, "stop" | "restart" | "try-restart"))
+            .skip_while(|word| !may_stop(word))
             .skip(1)
             .filter(|word| !word.starts_with('-'));
         units.extend(operands.map(|unit| unit.trim_end_matches(".service")));
@@ -96,6 +108,12 @@ fn list_other_stopped_units<'a>(command: &'a str, services: &[String]) -> Vec<&'
             .any(|name| name.trim_end_matches(".service") == *unit)
     });
     units
+}
+
+/// Returns whether `verb` may stop a unit. `reload-or-restart` and `force-reload` restart a unit that
+/// cannot reload.
+fn may_stop(verb: &str) -> bool {
+    verb.ends_with("restart") || matches!(verb, "stop" | "force-reload")
 }
 
 /// Returns one of `units` that has an announcer which no name in `services` matches.
@@ -129,6 +147,11 @@ mod tests {
             ("cron", "systemctl restart cron && echo web", None),
             ("cron", "systemctl restart cron rsyslog", None),
             ("cron", "systemctl reload web", None),
+            ("cron", "systemctl reload-or-restart web", Some("web")),
+            ("cron", "systemctl try-reload-or-restart web", Some("web")),
+            ("cron", "service web restart", Some("web")),
+            ("cron", "sudo /usr/sbin/service web stop", Some("web")),
+            ("cron", "service web reload; service cron restart", None),
             ("cron", "/opt/deploy", None),
             ("cron web.service", "systemctl restart cron web", None),
         ] {

@@ -50,7 +50,12 @@ impl Master {
     /// Returns a number that changes whenever the master has woken up, as for a signal.
     pub(super) fn count_wakeups(self) -> Option<u64> {
         let status = read_proc(self.pid, "status");
-        find_field(&status, "voluntary_ctxt_switches")?.parse().ok()
+
+        // Count preemptions too, because a master on a busy host may not have slept again yet.
+        ["voluntary_ctxt_switches", "nonvoluntary_ctxt_switches"]
+            .iter()
+            .map(|name| find_field(&status, name)?.parse::<u64>().ok())
+            .sum()
     }
 
     /// Lists the process IDs of the workers. Leaves out those of nginx that are shutting down.

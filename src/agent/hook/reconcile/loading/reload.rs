@@ -5,6 +5,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use tokio::time::{Instant, sleep};
 
 use super::NotLoaded;
@@ -125,7 +126,9 @@ impl ReloadWatch {
         command: &[String],
     ) -> Result<(), NotLoaded> {
         let is_down = state.has_failed() || state.is_stopped();
-        if is_down && command.iter().any(|word| is_reload_verb(word)) {
+        let may_reload = command.iter().any(|word| is_reload_verb(word))
+            || sends_reload_signal(command, self.master.program);
+        if is_down && may_reload {
             return Err(self.explain("has exited during the reload").await);
         }
         Ok(())
@@ -133,8 +136,7 @@ impl ReloadWatch {
 
     fn was_reloaded(&self, state: &UnitState, command: &[String]) -> bool {
         // systemd does not see a signal that the command sends itself.
-        let sends_signal = self.master.program == Program::Nginx
-            && command.windows(2).any(|pair| pair == ["-s", "reload"]);
+        let sends_signal = sends_reload_signal(command, self.master.program);
 
         state.has_changed_since(&self.state)
             || sends_signal && self.master.count_wakeups() != self.wakeups
@@ -182,13 +184,59 @@ fn list_candidates<'a>(dests: &[PathBuf], command: &'a [String]) -> BTreeSet<&'a
     }
 
     for call in command.split(|word| word.ends_with("systemctl")).skip(1) {
-        let operands = call.iter().skip_while(|word| !is_reload_verb(word)).skip(1);
+        let operands = call
+            .iter()
+            .skip_while(|word| !is_reload_verb(word) && !is_kill(word))
+            .skip(1);
         let names = operands
             .filter(|word| !word.starts_with('-'))
             .take_while(|word| !word.contains(['/', '$', '=']));
         units.extend(names.map(|name| name.trim_end_matches(".service")));
     }
     units
+}
+
+/// Returns whether `command` may send a signal that reloads `program`. The receiver is unknown, so
+/// the caller must also check that the master has woken up.
+fn sends_reload_signal(command: &[String], program: Program) -> bool {
+    if program == Program::Nginx && command.windows(2).any(|pair| pair == ["-s", "reload"]) {
+        return true;
+    }
+
+    // For nginx, USR2 starts an upgrade of the program, which keeps the old workers.
+    let is_reload = |signal: Signal| {
+        signal == Signal::SIGHUP || (signal == Signal::SIGUSR2 && program == Program::Haproxy)
+    };
+    let mut signals = command
+        .windows(2)
+        .filter_map(|pair| parse_signal(&pair[0], &pair[1]));
+    command.iter().any(|word| is_kill(word)) && signals.any(is_reload)
+}
+
+/// Returns the signal that `word` names if it follows the word `previous`.
+fn parse_signal(previous: &str, word: &str) -> Option<Signal> {
+    let value = if matches!(previous, "-s" | "--signal") {
+        word
+    } else if let Some(value) = word.strip_prefix("--signal=") {
+        value
+    } else if is_kill(previous) || word.parse::<i32>().is_err() {
+        word.strip_prefix('-')?
+    } else {
+        // This number belongs to another program, as in `head -1`.
+        return None;
+    };
+
+    if let Ok(number) = value.parse::<i32>() {
+        return Signal::try_from(number).ok();
+    }
+    let name = value.to_ascii_uppercase();
+    format!("SIG{}", name.trim_start_matches("SIG"))
+        .parse()
+        .ok()
+}
+
+fn is_kill(word: &str) -> bool {
+    matches!(word.rsplit('/').next(), Some("kill" | "pkill" | "killall"))
 }
 
 fn is_reload_verb(word: &str) -> bool {
@@ -216,6 +264,7 @@ mod tests {
                 &["a@1", "b"],
             ),
             ("/etc/a", "systemctl reload a systemctl restart b", &["a"]),
+            ("/etc/a", "systemctl kill --signal=HUP lb", &["lb"]),
             ("/etc/a", "service haproxy reload", &["haproxy"]),
             ("/etc/nginx/conf.d/a.conf", "/opt/apply", &["nginx"]),
             ("/etc/nginx/conf.d/a.conf", "", &[]),
@@ -224,6 +273,27 @@ mod tests {
             let words = Vec::from_iter(command.split_whitespace().map(String::from));
             let units = list_candidates(&[dest.into()], &words);
             assert_eq!(Vec::from_iter(units), expected, "{command}");
+        }
+    }
+
+    #[test]
+    fn only_the_reload_signal_of_a_program_counts() {
+        for (command, expected) in [
+            ("nginx -s reload", [true, false]),
+            ("/bin/kill -HUP $PID", [true, true]),
+            ("kill -1 $PID", [true, true]),
+            ("kill -s usr2 $PID", [false, true]),
+            ("pkill -o -SIGUSR2 lb", [false, true]),
+            ("systemctl -s SIGHUP kill lb", [true, true]),
+            ("systemctl kill --signal=HUP lb", [true, true]),
+            ("systemctl kill lb", [false, false]),
+            ("kill -USR1 $ head -1 pid", [false, false]),
+            ("logger -s HUP", [false, false]),
+        ] {
+            let words = Vec::from_iter(command.split(' ').map(String::from));
+            let found = [Program::Nginx, Program::Haproxy]
+                .map(|program| sends_reload_signal(&words, program));
+            assert_eq!(found, expected, "{command}");
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::api::Api;
 use crate::client::{Client, RecordError};
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
-use crate::fleet::history::HistoryQuery;
+use crate::fleet::history::{HistoryEntry, HistoryQuery};
 use crate::fleet::rollout::{
     ChangeProgress, Group, HookResult, HookStage, ListedHalt, ListedHost, ListedRollout, Obstacle,
     Overview, Phase,
@@ -410,18 +410,22 @@ impl WaitTargets {
         client: &Client,
     ) -> Result<Option<String>, RecordError> {
         for (&api, start) in &self.starts {
-            for &id in &start.open_changes {
-                let query = HistoryQuery {
-                    id: Some(id),
-                    api: Some(api),
-                    ..HistoryQuery::default()
-                };
-                let change = client.fetch_history(&query).await?.changes.pop();
+            let Some(&oldest) = start.open_changes.iter().min() else {
+                continue;
+            };
+            let mut query = HistoryQuery {
+                api: Some(api),
+                ..HistoryQuery::default()
+            };
 
-                if let Some(undo) = change.and_then(|change| change.undone_by)
-                    && !start.open_changes.contains(&undo)
-                {
-                    return Ok(Some(format!("change {id} was undone by change {undo}")));
+            loop {
+                let page = client.fetch_history(&query).await?;
+                if let Some(undo) = describe_undo(&page.changes, &start.open_changes) {
+                    return Ok(Some(undo));
+                }
+                match page.changes.last() {
+                    Some(last) if page.more && last.id > oldest => query.before = Some(last.id),
+                    Some(_) | None => break,
                 }
             }
         }
@@ -546,4 +550,39 @@ async fn read_keys(client: &Arc<Client>, subjects: &[Subject]) -> Result<(u64, S
     }
     let state = read_state(client, subjects).await;
     state.map_err(|error| Exit::refused(error.to_string()))
+}
+
+/// Describes an entry of `history` that undoes one of the `awaited` changes, and is not awaited itself.
+fn describe_undo(history: &[HistoryEntry], awaited: &[u64]) -> Option<String> {
+    // Do not rely on `undone_by`, which is set only after the leader has processed the undo.
+    for entry in history {
+        if let Some(id) = entry.undoes
+            && awaited.contains(&id)
+            && !awaited.contains(&entry.id)
+        {
+            return Some(format!("change {id} was undone by change {}", entry.id));
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_undo_counts_before_the_leader_has_processed_it() {
+        let history = [(8, Some(7)), (7, None), (6, None)].map(|(id, undoes)| HistoryEntry {
+            id,
+            undoes,
+            ..HistoryEntry::default()
+        });
+
+        assert_eq!(
+            describe_undo(&history, &[7]).as_deref(),
+            Some("change 7 was undone by change 8")
+        );
+        assert_eq!(describe_undo(&history, &[6]), None);
+        assert_eq!(describe_undo(&history, &[7, 8]), None);
+    }
 }

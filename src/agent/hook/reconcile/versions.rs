@@ -155,6 +155,23 @@ impl StatePlan {
         Arc::new(plan)
     }
 
+    /// Returns the settings for the turn of a change, if that turn keeps the earlier time limits.
+    /// An untried limit would otherwise fail a good change.
+    pub(super) fn with_earlier_limits(&self, record: &RenderRecord) -> Option<Arc<Self>> {
+        // The change that edits the limits must meet them, because its undo also restores them.
+        let limits = self.limits();
+        let edits_limits = self
+            .find_previous(record)
+            .is_some_and(|previous| previous.limits() != limits);
+        if edits_limits || record.has_never_passed() || !record.evidence.defers_limits(limits) {
+            return None;
+        }
+
+        let mut plan = self.clone();
+        plan.set_limits(record.evidence.to_rollback_limits(limits));
+        Some(Arc::new(plan))
+    }
+
     /// Returns which steps (checks or command) must run to test a new or edited hook definition,
     /// even if the rendered files are already up to date.
     pub(super) fn find_untried_steps(&self, record: &RenderRecord) -> UntriedSteps {

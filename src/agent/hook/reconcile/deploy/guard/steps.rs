@@ -48,6 +48,14 @@ impl Guard {
                 .deployer
                 .advance(trial, &self.attempt.to_recorded_facts())
         {
+            // Switch only now, because staging computes a digest of the configured limits.
+            if step == Step::Withdraw
+                && !trial.kind.is_return()
+                && let Some(plan) = present.with_earlier_limits(&self.attempt.record)
+            {
+                self.print("warning: keeping the earlier `timeout` and `verify-timeout` until a change has met the shorter limits");
+                self.attempt.plan = plan;
+            }
             result = Box::pin(self.run_step(step, trial, &mut work)).await;
         }
 

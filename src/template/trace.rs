@@ -265,6 +265,15 @@ pub(crate) fn describe_origin(value: &Value) -> Option<String> {
     })
 }
 
+/// Returns the key that a string came from. If that key is unknown, returns the most recently read key.
+pub(crate) fn guess_key(value: &Value) -> Option<String> {
+    value.as_str()?;
+    if let Some(key) = find_origin(value).key {
+        return Some(key.to_string());
+    }
+    TRACE.with_borrow(|trace| Some(trace.reads.get(&trace.latest)?.key.to_string()))
+}
+
 /// Records the input of a failed template operation, so that the error can name the key that the
 /// input came from. If operations are nested, the innermost one's input is kept.
 pub(crate) fn blame(input: Option<&Value>) {

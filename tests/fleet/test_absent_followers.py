@@ -1,4 +1,4 @@
-"""The cluster remembers a follower whose hook service or daemon is away. Needs root."""
+"""The cluster remembers a follower whose hook service or daemon is away, and the backends that it skips. Needs root."""
 
 import pytest
 from fixture.backends import RESTART, Site
@@ -18,8 +18,8 @@ class Balancer(HookHost):
         self.configure().start().wait_for("up to date", "w1;w2;")
         wait_for(lambda: "up to date" in site.ctl("host", "show", "lb"), "the balancer reports", interval=0.2)
 
-    def configure(self, **settings):
-        inline = "{% for backend in ls('/services/web') %}{{ backend.value }};{% endfor %}"
+    def configure(self, condition="true", **settings):
+        inline = "{% for backend in ls('/services/web') if " + condition + " %}{{ backend.value }};{% endfor %}"
         templates = [{"dest": str(self.file), "inline": inline}]
         return super().configure(key="/services/web", templates=templates, command="true", on_failure=None, **settings)
 
@@ -104,3 +104,19 @@ def test_a_follower_that_opts_out_or_is_removed_is_forgotten(programs, processes
     balancer.stop()
     assert site.start_apply("fourth").wait(TIMEOUT) == 0
     assert "stopped or silent" not in processes.read_log("apply")
+
+
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_a_skipped_backend_is_no_substitute(programs, processes, api):
+    site = Site(programs, processes, api, 2)
+    balancer = Balancer(site, api)
+    balancer.configure("backend.value == 'w2' or backend.value is backend").wait_for("up to date", "w2;")
+    skipped, used = site.start_hooks(services=["web"])
+
+    job = site.start_apply("second")
+    wait_for(lambda: site.list_restarts("second"), f"{skipped.name} restarts")
+    site.wait_for_blocker(used, "last-listed-instance", "second")
+    assert site.list_served() == ["second", "first"]
+
+    balancer.configure()
+    assert job.wait(2 * TIMEOUT) == 0

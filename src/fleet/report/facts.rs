@@ -3,6 +3,7 @@
 //!
 //! The fields contain no timestamps or counters, so that an idle host's report does not change.
 
+use std::collections::BTreeSet;
 use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
@@ -84,6 +85,10 @@ pub(crate) struct FollowerFacts {
     /// Whether the hook was started by name, as by `etcd-hook@NAME`, rather than with all hooks.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_standalone: bool,
+    /// The keys that the template test `backend` has left out of the applied files. A long key is
+    /// cut, and then ends with `...`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) skipped: BTreeSet<String>,
 }
 
 /// A query for the hooks that watch `key`, but have not yet applied a change to it.
@@ -122,6 +127,17 @@ impl AnnouncerFacts {
 }
 
 impl FollowerFacts {
+    /// Returns whether the hook has skipped the instance with the normalized `key`.
+    pub(crate) fn skips(&self, key: &str) -> bool {
+        self.skipped.iter().any(|skipped| {
+            let name = skipped.trim_start_matches('/');
+            name == key
+                || name
+                    .strip_suffix("...")
+                    .is_some_and(|start| key.starts_with(start))
+        })
+    }
+
     /// Returns whether the hook watches `key`, either directly or through a recursive watch on an
     /// ancestor.
     pub(crate) fn watches(&self, api: Api, key: &str) -> bool {

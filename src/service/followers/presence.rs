@@ -57,11 +57,12 @@ impl<'a> FollowerSurvey<'a> {
             .filter(|follower| follower.is_running)
         {
             let listed = self.list_confirmed(&follower);
-            let is_known = known.is_some_and(|known| known.contains_key(&follower.name.hook));
-            if listed.is_none() && !is_known {
+            let earlier = known.and_then(|known| known.get(&follower.name.hook));
+            if listed.is_none() && earlier.is_none() {
                 continue;
             }
 
+            let skipped = self.list_skipped(&follower, earlier);
             let record = FollowerRecord {
                 scope: KeyScope {
                     api: follower.facts.api,
@@ -72,6 +73,7 @@ impl<'a> FollowerSurvey<'a> {
                 is_standalone: follower.facts.is_standalone,
                 presence: FollowerPresence::Running,
                 listed: listed.unwrap_or_default(),
+                skipped,
             };
             observed.insert(follower.name.hook, ObservedFollower::Running(record));
         }
@@ -89,13 +91,6 @@ impl<'a> FollowerSurvey<'a> {
     fn list_confirmed(&mut self, follower: &Follower) -> Option<BTreeSet<String>> {
         let store = self.store;
         let facts = &follower.facts;
-        let find_creation = |key: &String| {
-            // A v3 key may lack the leading slash.
-            [format!("/{key}"), key.clone()]
-                .iter()
-                .filter(|key| follower.follows(store, facts.api, key))
-                .find_map(|key| store.find_announcement_index(facts.api, key))
-        };
 
         let mut confirmed: Option<BTreeSet<String>> = None;
         for &directory in &self.directories {
@@ -109,16 +104,62 @@ impl<'a> FollowerSurvey<'a> {
                 .or_insert_with(|| store.list_announced(directory));
             let followed = announced
                 .iter()
-                .filter_map(|key| Some((key, find_creation(key)?)));
+                .filter_map(|key| Some((key, find_creation(store, follower, key)?)));
             for (key, created) in followed.take(CONFIRMED_MAX) {
                 let listed = confirmed.get_or_insert_default();
-                if created <= facts.applied {
+                if created <= facts.applied && !facts.skips(key) {
                     listed.insert(key.clone());
                 }
             }
         }
         confirmed
     }
+
+    /// Lists the instances that `follower` skips. Call this after `list_confirmed`, which reads the
+    /// announcements.
+    fn list_skipped(
+        &self,
+        follower: &Follower,
+        earlier: Option<&FollowerRecord>,
+    ) -> BTreeSet<String> {
+        let facts = &follower.facts;
+        let mut skipped = BTreeSet::new();
+        if !facts.skipped.is_empty() {
+            for key in self.listings.values().flatten() {
+                if facts.skips(key) && find_creation(self.store, follower, key).is_some() {
+                    skipped.insert(key.clone());
+                }
+            }
+        }
+
+        // Keep an instance through its restart, until the follower has judged its new announcement.
+        // The report that the instance is healthy can arrive before the follower's report.
+        for key in earlier.into_iter().flat_map(|record| &record.skipped) {
+            let is_undecided = match find_creation(self.store, follower, key) {
+                Some(created) => created > facts.applied,
+                None => self
+                    .state
+                    .hosts
+                    .values()
+                    .any(|host| host.instances.contains_key(key)),
+            };
+            if is_undecided {
+                skipped.insert(key.clone());
+            }
+        }
+        skipped
+    }
+}
+
+/// Returns the index at which the normalized `key` was announced, if `follower` watches it.
+fn find_creation(store: &Store, follower: &Follower, key: &str) -> Option<u64> {
+    let api = follower.facts.api;
+
+    // A v3 key may lack the leading slash.
+    [format!("/{key}"), key.to_owned()]
+        .iter()
+        .filter(|key| follower.follows(store, api, key))
+        .find_map(|key| store.find_announcement_index(api, key))
 }
 
 /// Returns whether the remembered follower `hook` is away: `report` shows neither that it runs, nor

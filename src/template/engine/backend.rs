@@ -15,6 +15,9 @@ use super::findings::{self, WARNINGS_MAX};
 
 pub(crate) type HostNames = BTreeSet<String>;
 
+/// The keys whose values the test has rejected. A long key is cut, and then ends with `...`.
+pub(crate) type SkippedKeys = BTreeSet<String>;
+
 pub(super) fn add(engine: &mut Environment<'_>, unresolved: HostNames) {
     engine.add_test("backend", move |value: &Value| {
         let Some(fault) = find_fault(value.as_str().unwrap_or_default(), &unresolved) else {
@@ -23,6 +26,7 @@ pub(super) fn add(engine: &mut Environment<'_>, unresolved: HostNames) {
 
         let origin = trace::describe_origin(value).unwrap_or_else(|| String::from("no text"));
         findings::update(|findings| {
+            findings.skipped_keys.extend(trace::guess_key(value));
             if findings.skipped_backends.len() < WARNINGS_MAX {
                 let warning = format!("skipped a backend ({origin}): {fault}");
                 findings.skipped_backends.insert(warning);

@@ -109,6 +109,8 @@ pub(super) struct Findings {
     pub(super) host_names: BTreeSet<String>,
     /// A warning for each value that the test `backend` has rejected.
     pub(super) skipped_backends: BTreeSet<String>,
+    /// The keys of those values.
+    pub(super) skipped_keys: BTreeSet<String>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,
     /// The error message if the template read a `vars` value that hooks do not support, such as one

@@ -46,7 +46,7 @@ use crate::api::Api;
 use crate::watched::tree::Tree;
 use crate::yaml::report::escape_controls;
 
-pub(crate) use backend::HostNames;
+pub(crate) use backend::{HostNames, SkippedKeys};
 pub(crate) use error::RenderError;
 pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
@@ -106,6 +106,7 @@ pub(crate) struct Output {
     pub(crate) order_verdicts: OrderVerdicts,
     /// The host names of the backends that the template has tested.
     pub(crate) host_names: HostNames,
+    pub(crate) skipped_keys: SkippedKeys,
 }
 
 /// Runs the template in `input` against its snapshot of the keys, and returns the text with any
@@ -170,6 +171,7 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
         warnings,
         order_verdicts,
         host_names: findings.host_names,
+        skipped_keys: findings.skipped_keys,
     })
 }
 

@@ -78,6 +78,7 @@ fn serve_job(socket: &Arc<UnixStream>) -> io::Result<()> {
             warnings: output.warnings,
             order_verdicts: output.order_verdicts,
             host_names: output.host_names,
+            skipped_keys: output.skipped_keys,
         };
         or_exit(wire::send(stream, &reply));
         or_exit(wire::write_frame(stream, output.text.as_bytes()));

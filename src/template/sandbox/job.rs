@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::template::engine::{
-    self, HostNames, Input, Options, OrderVerdicts, Output, RenderError, Vars,
+    self, HostNames, Input, Options, OrderVerdicts, Output, RenderError, SkippedKeys, Vars,
 };
 use crate::template::host::HostFacts;
 use crate::watched::tree::Tree;
@@ -59,6 +59,7 @@ pub(crate) struct Rendering {
     pub(crate) warnings: Vec<String>,
     pub(crate) order_verdicts: OrderVerdicts,
     pub(crate) host_names: HostNames,
+    pub(crate) skipped_keys: SkippedKeys,
 }
 
 impl Job {
@@ -84,6 +85,7 @@ impl Job {
                 warnings,
                 order_verdicts: OrderVerdicts::new(),
                 host_names: HostNames::new(),
+                skipped_keys: SkippedKeys::new(),
             };
 
             let output = match self.task {
@@ -117,6 +119,7 @@ impl Rendering {
         self.texts.push(output.text);
         self.order_verdicts.extend(output.order_verdicts);
         self.host_names.extend(output.host_names);
+        self.skipped_keys.extend(output.skipped_keys);
         for warning in output.warnings {
             if !self.warnings.contains(&warning) {
                 self.warnings.push(warning);

@@ -10,7 +10,7 @@ use std::io::{self, Read, Write};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::template::engine::{HostNames, OrderVerdicts, RenderError};
+use crate::template::engine::{HostNames, OrderVerdicts, RenderError, SkippedKeys};
 
 /// A message from the child process to its parent.
 #[derive(Serialize, Deserialize)]
@@ -24,6 +24,7 @@ pub(super) enum Reply {
         warnings: Vec<String>,
         order_verdicts: OrderVerdicts,
         host_names: HostNames,
+        skipped_keys: SkippedKeys,
     },
     Failed(RenderError),
 }

@@ -202,6 +202,7 @@ impl Supervised<'_> {
                     warnings,
                     order_verdicts,
                     host_names,
+                    skipped_keys,
                 } => {
                     let text =
                         String::from_utf8(wire::read_frame(self)?).map_err(io::Error::other)?;
@@ -210,6 +211,7 @@ impl Supervised<'_> {
                         warnings,
                         order_verdicts,
                         host_names,
+                        skipped_keys,
                     });
                 }
             }

@@ -113,6 +113,7 @@ fn merge(known: &FollowerRecord, confirmed: &FollowerRecord) -> FollowerRecord {
     let still_followed = known.listed.iter().filter(|key| confirmed.follows(key));
     let mut merged = confirmed.clone();
     merged.listed.extend(still_followed.cloned());
+    merged.listed.retain(|key| !confirmed.skipped.contains(key));
 
     while merged.listed.len() > LISTED_MAX {
         merged.listed.pop_last();

@@ -32,6 +32,9 @@ pub(crate) struct FollowerRecord {
     /// The instances that are certain to be on the follower's list, by their normalized keys. The
     /// real list may have further instances.
     pub(crate) listed: BTreeSet<String>,
+    /// The instances that the follower's template has rejected, and that therefore get no traffic.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) skipped: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,4 +1,4 @@
-//! Followers that are stopped or silent.
+//! Followers that are stopped or silent, or that skip instances.
 
 use std::time::Duration;
 
@@ -31,16 +31,19 @@ fn report(site: &mut Site, follower: Option<ObservedFollower>) {
 }
 
 fn confirm(site: &mut Site, hosts: &str) {
-    let keys = hosts
-        .split_whitespace()
-        .map(|host| format!("services/web/{host}"));
+    confirm_and_skip(site, hosts, "");
+}
+
+fn confirm_and_skip(site: &mut Site, listed: &str, skipped: &str) {
+    let to_key = |host: &str| format!("services/web/{host}");
     let record = FollowerRecord {
         scope: KeyScope {
             api: Api::V2,
             keys: vec!["/services/web".to_owned()],
             recursive: true,
         },
-        listed: keys.collect(),
+        listed: listed.split_whitespace().map(to_key).collect(),
+        skipped: skipped.split_whitespace().map(to_key).collect(),
         ..FollowerRecord::default()
     };
     report(site, Some(ObservedFollower::Running(record)));
@@ -209,4 +212,28 @@ fn a_listed_peer_in_its_turn_is_awaited_without_an_operator() {
     site.pass("a", 2);
     site.drain("b", Cause::Operator, true);
     assert!(site.blocker.reason.contains("the hook nginx on lb"));
+}
+
+#[test]
+fn a_skipped_instance_is_no_substitute() {
+    for request in REQUESTS {
+        for is_repaired in [false, true] {
+            let mut site = backends("a b");
+            confirm(&mut site, "a b");
+            confirm_and_skip(&mut site, "b", "a");
+
+            assert!(request(&mut site, "b").contains("the hook nginx on lb skips"));
+            assert_eq!(
+                (&*site.blocker.kind, site.blocker.is_stuck),
+                (LAST_LISTED, true)
+            );
+
+            if is_repaired {
+                confirm(&mut site, "a b");
+                assert_eq!(request(&mut site, "b"), "ok");
+            } else {
+                assert_eq!(request(&mut site, "a"), "ok");
+            }
+        }
+    }
 }

@@ -133,6 +133,7 @@ fn an_unusable_backend_is_skipped_and_its_key_is_named() {
 
             assert_eq!(output.text, "known:80;[::1]:80;");
             assert!(output.host_names.contains("known"));
+            assert_eq!(Vec::from_iter(&output.skipped_keys), ["/s/b"]);
             let [warning] = &output.warnings[..] else {
                 panic!("{:?}", output.warnings);
             };

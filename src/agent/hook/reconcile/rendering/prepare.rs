@@ -16,6 +16,7 @@ use crate::agent::hook::status::Hold;
 use crate::client::{Client, RecordError};
 use crate::fleet::hook_keys::SOURCE_NAME;
 use crate::fleet::rollout::Gap;
+use crate::template::engine::SkippedKeys;
 use crate::template::host::has_host_read;
 use crate::template::sandbox::{self, Job, Rendering};
 
@@ -46,6 +47,8 @@ pub(crate) struct Prepared {
     pub(crate) files: Result<Vec<Rendered>, Arc<PrepareError>>,
     /// The templates' warnings. They never quote a key's value, which may be secret.
     pub(crate) warnings: Vec<String>,
+    /// The keys whose values the template test `backend` has rejected.
+    pub(crate) skipped_keys: SkippedKeys,
     /// The digest of the rendered files, or of the error if rendering failed. For a hook without
     /// templates, it is the digest of the keys.
     pub(crate) digest: String,
@@ -120,6 +123,10 @@ impl Prepared {
             Ok(rendering) => rendering.warnings.clone(),
             Err(error) => error.warnings().to_vec(),
         };
+        let skipped_keys = rendering
+            .as_ref()
+            .map(|rendering| rendering.skipped_keys.clone())
+            .unwrap_or_default();
         let files = rendering.map(|rendering| to_files(plan, rendering.texts));
 
         let tree_digest = if plan.has_templates() {
@@ -144,6 +151,7 @@ impl Prepared {
             hold: find_hold(plan, tree, files.as_deref().ok()),
             files: files.map_err(Arc::new),
             warnings,
+            skipped_keys,
             digest,
             signature,
             sources: SourceCheck::default(),

@@ -46,12 +46,14 @@ pub(super) enum Blocker {
         follower: FollowerName,
         key: String,
     },
-    /// No other healthy instance of `service` is on the list of a stopped or silent follower.
+    /// No other healthy instance of `service` is on a follower's list.
     LastListed {
         follower: FollowerName,
         service: String,
         /// A host whose instance is on the list, and is on its way back.
         returning: Option<String>,
+        /// Whether the follower is stopped or silent. Otherwise its template skips the other instances.
+        is_absent: bool,
     },
     /// The waiting host has already failed to apply this change, and the rollout continues without
     /// that host.
@@ -187,6 +189,16 @@ impl fmt::Display for Blocker {
             Self::AbsentFollower { follower, key } => write!(
                 f,
                 "{follower} is stopped or silent, and would keep sending traffic to /{key}"
+            ),
+            Self::LastListed {
+                follower,
+                service,
+                is_absent: false,
+                ..
+            } => write!(
+                f,
+                "{follower} skips every other healthy instance of {service}; see etcdctl host show {}",
+                follower.host
             ),
             Self::LastListed {
                 follower, service, ..

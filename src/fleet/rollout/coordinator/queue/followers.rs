@@ -1,5 +1,6 @@
 //! The safety checks for followers that cannot apply a withdrawal, because they are failing or away.
 //! A load balancer with such a hook keeps sending traffic to the instances on its last list.
+//! A working follower matters too if its template skips instances, because those get no traffic.
 
 use super::blocker::Blocker;
 use super::disruption::Disruption;
@@ -36,6 +37,10 @@ impl<'a> Safety<'a> {
         failing
             .or_else(|| self.find_absent_follower(planned, FollowerPresence::Awaited))
             .or_else(|| list_exposed().find_map(|(key, _)| self.check_lists(planned, key, others)))
+            .or_else(|| {
+                self.list_at_risk(planned)
+                    .find_map(|(key, _)| self.check_skipped(planned, key, others))
+            })
     }
 
     /// Names a follower with this `presence` that watches an instance that `planned` would withdraw.
@@ -96,18 +101,66 @@ impl<'a> Safety<'a> {
         self.find_substitute(planned, key, others)?;
 
         let service = ServicePattern::of(key, planned.host)?;
+        Some(Blocker::LastListed {
+            follower: name.clone(),
+            service: service.name(),
+            returning: self.find_returning(planned, service, others, |other| {
+                follower.listed.contains(other)
+            }),
+            is_absent: true,
+        })
+    }
+
+    /// Returns a blocker if a follower uses the instance `key`, but skips all of its substitutes.
+    fn check_skipped(
+        &self,
+        planned: &Disruption<'a>,
+        key: &'a str,
+        others: &[Disruption<'a>],
+    ) -> Option<Blocker> {
+        for (name, follower) in self.skipping_followers() {
+            let is_accepted = |other: &str| !follower.skipped.contains(other);
+            let uses_instance =
+                follower.follows(key) && is_accepted(key) && !is_drained_too(name, planned);
+            if !uses_instance
+                || self
+                    .find_substitute_among(planned, key, others, is_accepted)
+                    .is_some()
+            {
+                continue;
+            }
+
+            // Without any substitute, the rule of the last healthy instance decides.
+            self.find_substitute(planned, key, others)?;
+
+            let service = ServicePattern::of(key, planned.host)?;
+            return Some(Blocker::LastListed {
+                follower: name.clone(),
+                service: service.name(),
+                returning: self.find_returning(planned, service, others, is_accepted),
+                is_absent: false,
+            });
+        }
+        None
+    }
+
+    /// Returns a host whose instance of `service` is on its way back, and has a key that `is_eligible`
+    /// accepts.
+    fn find_returning(
+        &self,
+        planned: &Disruption<'a>,
+        service: ServicePattern<'a>,
+        others: &[Disruption<'a>],
+        is_eligible: impl Fn(&str) -> bool,
+    ) -> Option<String> {
         let returning = self.list_peers(planned, service).find(|peer| {
             let is_at_work = others
                 .iter()
                 .any(|other| other.host == peer.host && (other.is_running() || other.is_return()));
             let is_on_its_way = is_at_work || peer.instance.health == Health::Settling;
-            is_on_its_way && follower.listed.contains(peer.key)
-        });
-        Some(Blocker::LastListed {
-            follower: name.clone(),
-            service: service.name(),
-            returning: returning.map(|peer| peer.host.to_owned()),
-        })
+            is_on_its_way && is_eligible(peer.key)
+        })?;
+        Some(returning.host.to_owned())
     }
 
     /// Lists the absent followers of the instance `key` that `planned` must respect.
@@ -118,10 +171,11 @@ impl<'a> Safety<'a> {
     ) -> impl Iterator<Item = &(FollowerName, &'a FollowerRecord)> {
         self.absent_followers()
             .iter()
-            .filter(move |(name, follower)| {
-                // A drain or a reboot also takes the host's own followers out of service.
-                let is_drained_too = planned.hook.is_none() && name.host == planned.host;
-                !is_drained_too && follower.follows(key)
-            })
+            .filter(move |(name, follower)| !is_drained_too(name, planned) && follower.follows(key))
     }
+}
+
+/// Returns whether `planned` is a drain or a reboot that also takes `follower` out of service.
+fn is_drained_too(follower: &FollowerName, planned: &Disruption<'_>) -> bool {
+    planned.hook.is_none() && follower.host == planned.host
 }

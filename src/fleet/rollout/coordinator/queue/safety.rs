@@ -25,6 +25,7 @@ pub(super) struct Safety<'a> {
     /// The instances in `services`, indexed by their announced keys. Several hosts may share a key.
     owners: OnceCell<BTreeMap<&'a str, Vec<Member<'a>>>>,
     absent_followers: OnceCell<Vec<(FollowerName, &'a FollowerRecord)>>,
+    skipping_followers: OnceCell<Vec<(FollowerName, &'a FollowerRecord)>>,
     /// The cached result of checking each rollout for service failures. The value is `Some` if a
     /// service is down, or may be down, on a host that already applied the change.
     pub(super) losses: RefCell<BTreeMap<&'a Group, Option<Blocker>>>,
@@ -39,6 +40,7 @@ impl<'a> Safety<'a> {
             services: OnceCell::new(),
             owners: OnceCell::new(),
             absent_followers: OnceCell::new(),
+            skipping_followers: OnceCell::new(),
             losses: RefCell::default(),
         }
     }
@@ -556,6 +558,15 @@ impl<'a> Safety<'a> {
     pub(super) fn absent_followers(&self) -> &[(FollowerName, &'a FollowerRecord)] {
         self.absent_followers
             .get_or_init(|| self.state.list_absent_followers())
+    }
+
+    pub(super) fn skipping_followers(&self) -> &[(FollowerName, &'a FollowerRecord)] {
+        self.skipping_followers.get_or_init(|| {
+            self.state
+                .list_followers()
+                .filter(|(_, follower)| !follower.skipped.is_empty())
+                .collect()
+        })
     }
 
     fn services(&self) -> &Services<'a> {

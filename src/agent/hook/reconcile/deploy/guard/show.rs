@@ -86,6 +86,7 @@ impl Guard {
         self.update(|status| {
             if let (Some(follower), Some(prepared)) = (&mut status.follower, &self.prepared) {
                 follower.applied = prepared.index;
+                follower.skipped.clone_from(&prepared.skipped_keys);
             }
         });
     }

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::fleet::rollout::state::{
-    Availability, Halt, HaltKind, HookSettings, Participant, Priority, Rollout, Watch,
+    Availability, Halt, HaltKind, HookSettings, Participant, ParticipantState, Priority, Rollout,
+    Watch,
 };
 use crate::fleet::rollout::{ListedHalt, Obstacle, Phase, View};
 
@@ -264,9 +265,10 @@ impl Rollout {
         }
 
         // Do not take a repeated `Applied` report as a sign of recovery, because a host keeps
-        // sending that report even while its service is down.
-        let is_repetition =
-            before.state.phase() == Phase::Applied && view.content == halt.view.content;
+        // sending that report even while its service is down. An edit that needed no turn has
+        // restarted nothing, so it is no such sign either.
+        let is_repetition = before.state == ParticipantState::Applied
+            || before.state.phase() == Phase::Applied && view.content == halt.view.content;
         if is_repetition && matches!(halt.cause, HaltKind::LostService | HaltKind::FailedRecovery) {
             return;
         }

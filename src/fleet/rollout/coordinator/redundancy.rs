@@ -114,7 +114,13 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
             // Clear `had_peer` once no other host is known to provide this service. While the flag
             // is set, this instance is expected to return after a turn or drain, so a failover to
             // another host would not be recognized.
-            if instance.had_peer && !has_peer(member, &members, Health::is_remembered) {
+            // Also clear it once the instance passes its check alone, as a primary does.
+            let runs_alone = instance.has_check
+                && instance.health == Health::Healthy
+                && instance.redundancy == Redundancy::Alone;
+            if instance.had_peer
+                && (runs_alone || !has_peer(member, &members, Health::is_remembered))
+            {
                 instance.had_peer = has_foreign_key(&before, evidence, member.host, member.key);
             }
 

@@ -9,8 +9,8 @@ use crate::fleet::rollout::change::{
     RECORDS_MAX, ROLLOUTS_OF_HOST_MAX, check_services, check_step,
 };
 use crate::fleet::rollout::state::{
-    Availability, FleetState, HookSettings, Participant, ParticipantState, Priority, Ticket, Turn,
-    TurnRequest, Watch,
+    Availability, FleetState, HookSettings, Participant, ParticipantState, Priority, Rollout,
+    Ticket, Turn, TurnRequest, Watch,
 };
 use crate::fleet::rollout::{
     Cause, Condition, Group, HookFacts, Refusal, Request, RolloutStep, StepTrust, Verdict, View,
@@ -408,6 +408,8 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
         // The turn ended without applying its change, and the host's services are still down.
         // Monitoring was suspended during the turn, so resume it to see whether they come back.
         participant.watch = Some(Watch::Returning);
+    } else if has_interrupted_watch(&state.rollouts[group], &before, view) {
+        participant.watch = begin_watch(state, host, &before);
     } else if let Some(Watch::Down {
         key,
         was_working: true,
@@ -445,6 +447,20 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
             rollout.recovery_failure = None;
         }
     }
+}
+
+/// Returns whether a turn that replaced no file has ended the monitoring of the values in `view`,
+/// which the host still runs and which have yet to succeed on all hosts.
+fn has_interrupted_watch(rollout: &Rollout, participant: &Participant, view: &View) -> bool {
+    let has_kept_files = matches!(
+        participant.state,
+        ParticipantState::Changing { .. } | ParticipantState::Rejected { .. }
+    ) && participant.has_passed_with(view);
+    let is_unproven = rollout
+        .find_proven()
+        .is_some_and(|proven| !proven.has_values_of(view));
+
+    has_kept_files && is_unproven && participant.watch.is_none()
 }
 
 fn begin_watch(state: &FleetState, host: &str, participant: &Participant) -> Option<Watch> {

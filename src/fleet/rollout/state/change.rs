@@ -11,7 +11,7 @@ use crate::fleet::rollout::{ChangeOutcome, Group, HookResult};
 #[serde(default)]
 pub(crate) struct ChangeRecord {
     /// The v2 index or v3 revision just before the change. Any consistent read at a higher index
-    /// includes the change.
+    /// includes the change. A restore raises it past the writes that were lost.
     pub(crate) since: u64,
     /// Whether the change came from an ordinary write, rather than from an `apply` or an undo
     /// (manual or automatic).
@@ -77,6 +77,13 @@ impl ChangeRecord {
     /// written, and not yet overwritten.
     pub(crate) fn has_values_at(&self, index: u64) -> bool {
         index > self.since && self.replacement.is_none_or(|later| index <= later.since)
+    }
+
+    /// Records a restore from backup that has lost the writes up to `last_lost`. Those writes may
+    /// have replaced this change, so a host's success with them proves nothing.
+    pub(crate) fn recover(&mut self, last_lost: u64) {
+        self.was_restored = true;
+        self.since = self.since.max(last_lost);
     }
 
     pub(crate) fn covers(&self, group: &Group) -> bool {

@@ -208,17 +208,22 @@ impl FleetState {
     ///
     /// The arguments are the index and revision at which the restored keyspaces resume.
     pub(crate) fn recover(&mut self, v2_index: u64, v3_revision: u64) {
+        let first_index = |group: &Group| match group.api {
+            Api::V2 => v2_index,
+            Api::V3 => v3_revision,
+        };
+
         for (group, mut rollout) in self.rollouts.clone() {
-            let index = match group.api {
-                Api::V2 => v2_index,
-                Api::V3 => v3_revision,
-            };
-            rollout.recover(index, self.revision);
+            rollout.recover(first_index(&group), self.revision);
             self.rollouts.insert(group, rollout);
         }
 
-        for (id, _) in self.clone().list_changes_in_progress() {
-            self.changes[id].was_restored = true;
+        for (id, change) in self.clone().list_changes_in_progress() {
+            let index = change
+                .covered
+                .first()
+                .map_or(0, |hooks| first_index(&hooks.group));
+            self.changes[id].recover(index.saturating_sub(1));
         }
     }
 }

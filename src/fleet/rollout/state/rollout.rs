@@ -180,6 +180,17 @@ impl Rollout {
         passed.has_values_of(view) && (*is_edit || !may_be_edit)
     }
 
+    /// Returns whether an edit has passed, but on no host with the files in `view`. Those files
+    /// either are specific to their host, or contain a further edit.
+    pub(crate) fn may_be_second_edit(&self, view: &View) -> bool {
+        let mut passed = self
+            .participants
+            .values()
+            .filter_map(|participant| participant.passed.as_ref());
+        matches!(self.state, RolloutState::Rolling { is_edit: true, .. })
+            && !passed.any(|passed| passed.is_like(view))
+    }
+
     /// Moves an idle rollout to `Canary`, in which only one healthy host at a time may try the
     /// change. Called when a host begins a change.
     pub(crate) fn start(&mut self) {

@@ -239,3 +239,54 @@ fn a_service_that_another_hook_keeps_down_excuses_only_a_failed_return() {
         assert_eq!(site.ask("b", 2), if halts { HALTED } else { "ok" });
     }
 }
+
+#[test]
+fn a_turn_that_replaces_no_file_does_not_end_the_observation_of_earlier_values() {
+    for is_rejected in [false, true] {
+        let mut site = backends("a b c");
+        site.update("a", 2);
+        assert_eq!(site.ask("a", 3), "ok");
+        if is_rejected {
+            site.report_failure("a", 3, Phase::Rejected);
+        }
+
+        site.pass("a", (4, "2"));
+        site.report("a", Down);
+        assert!(site.ask("b", (4, "2")).starts_with("a has lost"));
+    }
+}
+
+#[test]
+fn an_edit_that_restarts_nothing_does_not_end_the_halt_for_a_lost_service() {
+    let mut site = backends("a b c");
+    site.update("a", 2);
+    site.report("a", Down);
+    site.wait(30);
+
+    let view = View {
+        content: "edited".to_owned(),
+        ..2.to_view()
+    };
+    site.file("edited").send("a", RolloutStep::Applied { view });
+    assert!(site.ask("b", 2).starts_with("the change failed on a"));
+}
+
+#[test]
+fn two_former_primaries_from_before_the_upgrade_can_take_over_from_each_other() {
+    let mut site = Site::new(5, "a/wide b/wide c/wide");
+    site.announce("c", "web");
+    for host in ["a", "b"] {
+        site.announce(host, "web");
+        assert_eq!(site.ask(&format!("{host}/wide"), 2), "ok");
+    }
+    site.announced.clear();
+    site.raise_version();
+
+    site.report("b", Down);
+    site.report("a", Announced);
+    site.pass("a/wide", 2);
+    site.report("a", Down);
+    site.report("b", Announced);
+    site.wait(40);
+    assert!(!site.is_halted());
+}

@@ -530,3 +530,59 @@ fn a_withdrawal_is_not_confirmed_while_a_follower_fails_beside_a_healthy_peer() 
     site.report("b", Down);
     assert_eq!(site.send("a", confirmation), "ok");
 }
+
+#[test]
+fn a_host_that_a_halt_sends_into_its_rollback_is_no_substitute() {
+    let mut site = Site::new(6, "a/wide b/wide c/wide");
+    for host in ["a", "b", "c"] {
+        site.report(host, Announced);
+    }
+    site.wait(10);
+    site.update("a/wide", 2);
+    assert_eq!([site.ask("b/wide", 2), site.ask("c/wide", 2)], ["ok"; 2]);
+    site.report("a", Down);
+    site.wait(31);
+
+    let resume = |keys: u64| ask(keys.to_view(), Condition::Unfinished);
+    assert!(
+        site.send("b/wide", resume(2))
+            .starts_with("the change failed on a")
+    );
+    assert_eq!(site.ask("a/wide", 3), "ok");
+    assert!(
+        site.send("c/wide", resume(3))
+            .contains("no other instance of")
+    );
+
+    site.report_failure("b/wide", 2, Phase::RolledBack);
+    assert_eq!(site.send("c/wide", resume(3)), "ok");
+}
+
+#[test]
+fn a_second_edit_has_its_own_canary_among_hosts_with_equal_files() {
+    let edit = |content: &str| View {
+        content: content.to_owned(),
+        ..1.to_view()
+    };
+    let request = |content| ask(edit(content), Condition::Working);
+    let waits = "b has the turn, and no host has passed this change yet";
+
+    for (on_b, on_c, verdict) in [
+        ("first", "first", "ok"),
+        ("first-for-b", "first-for-c", "ok"),
+        ("second", "second", waits),
+    ] {
+        let mut site = Site::new(6, "a/wide b/wide c/wide");
+        assert_eq!(site.send("a/wide", request("first")), "ok");
+        site.send("b/wide", request(on_b));
+        site.send(
+            "a/wide",
+            RolloutStep::Applied {
+                view: edit("first"),
+            },
+        );
+
+        assert_eq!(site.send("b/wide", request(on_b)), "ok");
+        assert_eq!(site.send("c/wide", request(on_c)), verdict);
+    }
+}

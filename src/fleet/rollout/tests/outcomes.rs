@@ -400,3 +400,28 @@ fn a_change_waits_for_a_hook_that_only_a_later_report_has_room_for() {
         assert_eq!(site.outcome(change), outcome);
     }
 }
+
+#[test]
+fn a_success_with_keys_that_a_restore_has_lost_completes_no_change() {
+    let mut site = Site::new(6, "a");
+    let change = site.write("port", 2);
+    site.wait(1);
+    site.recover(100, 100);
+
+    site.pass("a", 3);
+    site.wait(10);
+    assert_eq!(site.outcome(change), "in progress");
+    site.update("a", (100, "2"));
+    assert_eq!(site.outcome(change), "succeeded");
+}
+
+#[test]
+fn a_restored_halt_is_not_blamed_on_the_last_change_in_the_backup() {
+    let mut site = Site::new(6, "a");
+    site.fail("a", 2, Phase::RolledBack);
+    let correction = site.write("port", 3);
+    site.recover(100, 100);
+
+    site.update("a", (100, "3"));
+    assert_eq!(site.outcome(correction), "succeeded");
+}

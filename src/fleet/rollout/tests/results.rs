@@ -144,3 +144,27 @@ fn a_change_that_is_repeated_before_any_host_sees_its_undo_is_undone_again() {
     assert_eq!(site.ask("a", (4, "2")), HALTED);
     assert_eq!(site.undone, [first, second]);
 }
+
+#[test]
+fn a_late_report_of_an_undone_failure_does_not_excuse_the_next_change() {
+    let mut site = Site::new(6, "a b");
+    let first = site.write("port", 2);
+    site.fail("a", 2, Phase::Rejected);
+
+    let app = group("app");
+    let undo = KeyChange {
+        api: app.api,
+        since: 2,
+        undoes: Some(first),
+        ..KeyChange::default()
+    };
+    site.history.append(undo, &format!("{}/port", app.key), 0);
+    site.pass("b", (3, "1"));
+    assert_eq!(site.ask("a", 2), "ok");
+
+    let second = site.write("port", 4);
+    site.report_progress(failing(2, None));
+    site.fail("a", 4, Phase::RolledBack);
+    site.report_progress(failing(4, None));
+    assert_eq!(site.undone, [first, second]);
+}

@@ -10,7 +10,7 @@ use super::unreported::covers_unreported;
 use crate::fleet::rollout::coordinator::history::KeyChange;
 use crate::fleet::rollout::coordinator::observations::Observations;
 use crate::fleet::rollout::coordinator::pauses;
-use crate::fleet::rollout::state::{ChangeRecord, FleetState, Replacement};
+use crate::fleet::rollout::state::{ChangeRecord, FleetState, ParticipantState, Replacement};
 
 /// The maximum number of `apply` and `undo` operations whose rollout outcomes are kept.
 const APPLIES_MAX: usize = 256;
@@ -75,13 +75,30 @@ pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
             undoes: change.undoes,
             ..ChangeRecord::default()
         };
-        if let Some(record) = cover_hooks(record, &change, fleet) {
+        if let Some(mut record) = cover_hooks(record, &change, fleet) {
+            if let Some(last_lost) = find_restored_halt(&before, &record) {
+                record.recover(last_lost);
+            }
             state.changes.insert(change.id, record);
             in_progress.insert(change.id, change);
         }
     }
 
     drop_old_records(state);
+}
+
+/// Returns the index of a halt that a restore has extended past a new change. That happens if the
+/// backup has the change, but not yet its record. The change cannot have caused such a halt.
+fn find_restored_halt(state: &FleetState, record: &ChangeRecord) -> Option<u64> {
+    record.covered.iter().find_map(|covered| {
+        let rollout = state.rollouts.get(&covered.group)?;
+        let index = rollout.active_halt()?.view.index;
+        let was_restored = rollout
+            .participants
+            .values()
+            .any(|participant| matches!(participant.state, ParticipantState::Unconfirmed { .. }));
+        (was_restored && index > record.since).then_some(index)
+    })
 }
 
 /// Recomputes which hooks an unfinished change affects, if its record may lack some. For example,

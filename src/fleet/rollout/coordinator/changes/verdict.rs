@@ -313,6 +313,18 @@ impl<'a> Judge<'a> {
         incidents
     }
 
+    /// Returns whether the hook's keys at `index` include a change that was later undone. A late
+    /// report can mention its failure even after the undo has succeeded.
+    fn was_undone(&self, covered: &CoveredHooks, index: u64) -> bool {
+        let changes = &self.fleet.state.changes;
+        changes.values().any(|change| {
+            let undo = change.undone_by.and_then(|id| changes.get(&id));
+            change.covers(&covered.group)
+                && change.since < index
+                && undo.is_some_and(|undo| index <= undo.since && undo.undone_by.is_none())
+        })
+    }
+
     /// Lists the possible causes of a hook's failure, and decides whether to blame this change.
     ///
     /// Returns `None` if the failure is obsolete: the hook was applying a change that has since
@@ -327,7 +339,7 @@ impl<'a> Judge<'a> {
         let was_failing = covered
             .earlier_failures
             .get(host)
-            .is_some_and(|index| !inquiry.is_outdated(*index));
+            .is_some_and(|index| !inquiry.is_outdated(*index) && !self.was_undone(covered, *index));
         let mut suspects = inquiry.suspects;
 
         let excuse = if was_failing {

@@ -5,7 +5,7 @@ use crate::fleet::rollout::state::{
     Availability, FleetState, HostRecord, Participant, Priority, Rollout, ServiceInstance,
     SetAside, Ticket, Watch,
 };
-use crate::fleet::rollout::{Cause, Group, OutCause, Phase};
+use crate::fleet::rollout::{Cause, Group, Obstacle, OutCause, Phase};
 
 /// The identity of a queued request: the host's name, and the rollout in which it wants a turn. The
 /// rollout is `None` for a reboot.
@@ -96,6 +96,30 @@ impl<'a> Disruption<'a> {
             self.kind,
             DisruptionKind::RunningTurn | DisruptionKind::Rebooting
         )
+    }
+
+    /// Returns whether a halt forbids the host to resume its interrupted change. The host then
+    /// rolls back without asking again.
+    pub(super) fn is_about_to_roll_back(&self, state: &FleetState) -> bool {
+        let Some(hook) = self.hook else {
+            return false;
+        };
+        let participant = hook.participant;
+
+        // A host that cannot roll back marks this request as a retry, which no halt forbids.
+        let wants_to_resume = participant.state.phase() == Phase::Changing
+            && participant
+                .wanted()
+                .is_some_and(|wanted| wanted.has_values_of(&participant.view));
+        if !wants_to_resume {
+            return false;
+        }
+
+        let availability = state.availability(self.host, &participant.hook);
+        let prohibition = hook
+            .rollout
+            .find_prohibition(self.host, participant, availability);
+        matches!(prohibition, Some(Obstacle::Halted { .. }))
     }
 
     /// Returns whether this is a failed change on a host whose services were already down before the change.

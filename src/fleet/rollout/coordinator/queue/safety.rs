@@ -493,7 +493,8 @@ impl<'a> Safety<'a> {
         let is_waiting = disruption
             .hook
             .is_some_and(|hook| hook.participant.request.is_some())
-            && !disruption.is_running();
+            && !disruption.is_running()
+            && !disruption.is_about_to_roll_back(self.state);
         // Assume that `planned` runs before `disruption` if either of these holds:
         //
         // - The hook of `planned` still has to roll back a failed change, which could start at any
@@ -619,13 +620,19 @@ fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blo
         }));
     }
 
-    if planned.was_down
-        || rollout.has_tried(participant, participant.wanted()?)
-        || !Rule::SingleCanary.applies()
-    {
+    if planned.was_down || !Rule::SingleCanary.applies() {
         return None;
     }
-    let canary = holders.find(|other| !other.was_down)?;
+
+    let wanted = participant.wanted()?;
+    let is_untried = !rollout.has_tried(participant, wanted);
+    let tries_same_edit = |other: &Disruption<'_>| {
+        let has_same_files = other
+            .hook
+            .is_some_and(|hook| hook.participant.view.is_like(wanted));
+        has_same_files && rollout.may_be_second_edit(wanted)
+    };
+    let canary = holders.find(|other| !other.was_down && (is_untried || tries_same_edit(other)))?;
     Some(Blocker::Canary {
         host: canary.host.to_owned(),
     })

@@ -43,6 +43,8 @@ pub(super) struct Hook {
     pub(super) owed: Vec<usize>,
     /// Whether the command of a failed rollback has succeeded.
     pub(super) has_run_rollback: bool,
+    /// Whether this process has attempted the rollback of its last change, and has failed.
+    pub(super) has_failed_rollback: bool,
     pub(super) is_restart_queued: bool,
     progress: Progress,
     evidence: Evidence,
@@ -136,6 +138,7 @@ impl World {
 
         let hook = &mut self.hooks[id];
         hook.deployer = None;
+        hook.has_failed_rollback = false;
         hook.reported.attempt = None;
         hook.reported.inability = Some("not running".to_owned());
         hook.response_deadline = None;

@@ -4,6 +4,7 @@ use super::World;
 use super::announcers::Life;
 use super::config::{Config, Effect};
 use super::hosts::Release;
+use crate::agent::rollout::Outcome;
 use crate::agent::rollout::deployer::{Fault, FaultKind, Step, Trial, TrialKind, end_attempt};
 use crate::fleet::rollout::TurnTerms;
 
@@ -100,6 +101,7 @@ impl World {
             hook.owed.clear();
         }
         if trial.kind == TrialKind::Rollback {
+            hook.has_failed_rollback = result.is_err();
             hook.has_run_rollback = result.is_err() && trial.findings.is_after_command;
         }
 
@@ -109,6 +111,7 @@ impl World {
 
         let hook = &mut self.hooks[id];
         if let Some(outcome) = hook.deployer().finish(trial, result, &facts, now) {
+            hook.has_failed_rollback &= matches!(outcome, Outcome::Postponed(_));
             end_attempt(&mut hook.reported, hook.index, &outcome);
             self.check_outcome(id, &outcome);
         }

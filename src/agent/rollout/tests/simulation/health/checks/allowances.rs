@@ -354,16 +354,11 @@ impl World {
     /// has passed with the same value stands for all edits.
     pub(super) fn may_count_as_tried(&self, hook: usize) -> bool {
         let config = self.judge.grants[hook].config;
-        let has_passed_command_edit = self.hosts.iter().any(|host| {
-            self.judge.attempts[host.hooks.start + self.hooks[hook].deployment].passed_command > 0
-        });
-
         self.judge.deployments[self.hooks[hook].deployment]
             .passed
             .iter()
             .any(|passed| {
-                let is_edit = passed.file.number > 0 || has_passed_command_edit;
-                *passed == config || passed.value == config.value && is_edit
+                *passed == config || passed.value == config.value && passed.file.number > 0
             })
     }
 

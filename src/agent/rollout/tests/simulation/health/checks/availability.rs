@@ -27,7 +27,7 @@ impl World {
             .trial
             .as_ref()
             .is_some_and(|trial| trial.kind == TrialKind::Rollback);
-        let is_first = self.judge.grants[id].rollbacks == 1;
+        let is_first = !hook.has_failed_rollback;
 
         if is_rollback && is_first && self.deployments[hook.deployment].is_from_key {
             self.fail(

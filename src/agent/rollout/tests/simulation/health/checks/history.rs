@@ -158,10 +158,13 @@ impl World {
         let delay = self.detection_delay(id);
 
         let history = &mut self.judge.instances[id];
-        let looked_healthy = history.healthy.end + STEP == now
+        let was_healthy = history.healthy.end + STEP == now;
+        let looked_healthy = was_healthy
             || history.unnoticed_until >= now && history.lost_at + delay > history.unnoticed_until;
         if looked_healthy && (has_fault || is_cut_off) {
-            history.lost_at = now;
+            if was_healthy {
+                history.lost_at = now;
+            }
             history.unnoticed_until = now + delay;
         }
         history.healthy.record(is_healthy, now);

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::config::{Config, Version};
+use super::super::config::{Config, Effect, Version};
 use super::super::keys::{Command, KEYS_PER_HOOK, Quality, Write};
 use super::super::{Millis, World};
 use super::Promise;
@@ -52,12 +52,7 @@ impl World {
             time: self.now,
             passed: BTreeSet::new(),
             passed_plainly: BTreeSet::new(),
-            // A rerun writes a value that may have failed already.
-            has_failed_alone: self.judge.changes.values().any(|earlier| {
-                write.command == Command::ApplyWithUndo
-                    && earlier.write.after == write.after
-                    && earlier.has_failed_alone
-            }),
+            has_failed_alone: false,
             shown: None,
         };
         self.judge.changes.insert(write.id, history);
@@ -310,14 +305,21 @@ impl World {
             Some("has a plain hook without it")
         } else if !has_files && !was_replaced {
             Some("has lost its files")
-        } else if is_killed
-            && self.judge.grants[id].index >= write.index
-            && !self.may_overlook_loss(id)
-        {
+        } else if is_killed && self.has_had_turn(id, change) && !self.may_overlook_loss(id) {
             Some("has lost its service")
         } else {
             None
         }
+    }
+
+    /// Returns whether a hook has had a turn since a change. A retry of older keys that the
+    /// template's check rejects is none, because it touches neither the files nor the service.
+    fn has_had_turn(&self, hook: usize, change: &ChangeHistory) -> bool {
+        let grant = &self.judge.grants[hook];
+        let is_rejected_retry = grant.index < change.write.index
+            && grant.is_repeated
+            && grant.config.effect() == Effect::Rejected;
+        grant.time >= change.time && !is_rejected_retry
     }
 
     fn check_undo(&mut self, change: &ChangeHistory) {

@@ -93,6 +93,13 @@ impl World {
 
     fn check_updated_hosts(&mut self, id: usize) {
         let grant = &self.judge.grants[id];
+
+        // A host that only replaces its lost files runs this change already.
+        let asking = &self.hooks[id];
+        if asking.good == Some(grant.config) && asking.files == asking.good {
+            return;
+        }
+
         let is_victim = |other: &usize| {
             let hook = &self.hooks[*other];
             let has_passed = hook.good == Some(grant.config)

@@ -79,7 +79,8 @@ def test_a_job_whose_values_no_host_has_tried_ends_as_the_later_change_does(site
     job = processes.start("apply", *site.etcdctl, "apply", site.write(FIRST | {"value": "skipped"}), "--wait")
     wait_for(lambda: "n1: paused" in processes.read_log("apply"), "the job shows the pause")
 
-    said = site.ctl("apply", site.write(FIRST | {"value": "later"}), "--undo-on-failure", "--timeout", "0.1", status=5)
+    # Skip the queue, because the first change stays open while the new member waits for reports.
+    said = site.ctl("apply", site.write(FIRST | {"value": "later"}), "--undo-on-failure", "--now", "--timeout", "0.1", status=5)
     later = site.list_changes()[0]
     assert f"change {later['id']} is still in progress, and --undo-on-failure stays in effect" in said, said
 

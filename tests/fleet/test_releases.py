@@ -185,7 +185,8 @@ def test_a_turn_a_halt_a_drain_and_a_reboot_survive_a_raise_and_a_restart(busy_f
 
     # The coordinator records what it observes, and advises a release only for a silent host.
     del recorded["revision"]
-    recorded["rollouts"][0]["hosts"][1]["overrideCommand"] = None
+    if not recorded.get("hasCoordinator"):
+        recorded["rollouts"][0]["hosts"][1]["overrideCommand"] = None
     raise_version(member)
     check()
 

@@ -246,7 +246,13 @@ def test_the_members_are_those_in_the_data(start_etcd):
         member.options = ["--initial-cluster-state", "existing"]
         member.start()
         wait_for(lambda member=member: member.gateway.try_call("kv/range", {**EVERYTHING, "serializable": True}), "it joins")
-    ids = {one["name"]: one["ID"] for one in kept.gateway.call("cluster/member/list")["members"]}
+
+    def list_ids():
+        return {one.get("name"): one["ID"] for one in kept.gateway.call("cluster/member/list")["members"]}
+
+    # A new member can serve before another member has applied the entry with its name.
+    wait_for(lambda: set(list_ids()) == {member.name for member in cluster.members}, "etcd lists all names")
+    ids = list_ids()
     change("remove", {"ID": ids.pop(removed.name)})
     # The removed member may have led.
     put = {"key": encode("/key"), "value": encode("1")}

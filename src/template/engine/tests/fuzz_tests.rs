@@ -104,6 +104,50 @@ fn render_plainly(text: &str) -> Result<String, minijinja::Error> {
     engine.render_str(text, ())
 }
 
+/// Returns whether one of `words` occurs between the start of the first `tag` block and the end of the last.
+fn has_in_blocks(body: &str, tag: &str, words: &[&str]) -> bool {
+    let start = body.find(&format!("{{% {tag}"));
+    let end = body.rfind(&format!("{{% end{tag}"));
+    start
+        .zip(end)
+        .is_some_and(|(start, end)| words.iter().any(|word| body[start..end].contains(word)))
+}
+
+/// Compares the output of Ansible's syntax with `plain`, except where Ansible differs from MiniJinja.
+fn compare_ansible(body: &str, plain: &str) {
+    // Ansible divides as Python does, and keeps an assignment local to its `filter` block.
+    let divides = body.contains(" // ") || body.contains(" % ");
+    let assigns_in_filter = has_in_blocks(body, "filter", &["{% set n ", "{% set s"]);
+    if divides || assigns_in_filter {
+        return;
+    }
+
+    match render_with(&format!("{PRELUDE}{body}"), ANSIBLE, &KEYS, &[]) {
+        Ok(output) => {
+            // Ansible passes `None` to the filter of a block that prints nothing.
+            let mut text = output.text;
+            if body.contains("{% filter upper") {
+                text = text.replace("NONE", "");
+            }
+
+            // Ansible has other rules for white space.
+            let to_letters = |text: &str| text.replace(char::is_whitespace, "");
+            assert_eq!(to_letters(&text), to_letters(plain), "Ansible: {body}");
+        }
+        Err(error) => {
+            // The engine refuses `with a = 1, b = a`, because Ansible reads the outer `a` and MiniJinja the new one.
+            let is_refused_with = body.contains("{% with")
+                && error
+                    .to_string()
+                    .contains("an earlier name of the same tag");
+            assert!(
+                error.is_type_mistake || is_refused_with,
+                "Ansible: {body}\n{error}"
+            );
+        }
+    }
+}
+
 #[test]
 fn the_checks_do_not_change_the_output() {
     fuzz(|random| {
@@ -111,6 +155,12 @@ fn the_checks_do_not_change_the_output() {
         let body = expand("$T{{ $S }}.", depth, random);
         let text = format!("{PRELUDE}{body}");
         let plain = render_plainly(&text);
+
+        // MiniJinja does not capture an outer variable that a `call` block only slices. Plain
+        // MiniJinja then yields an empty slice, whereas the engine reports the undefined value.
+        if has_in_blocks(&body, "call", &["[1:]", "|abs]", "::2"]) {
+            return plain.is_ok();
+        }
 
         let lenient = render_with(&text, LENIENT, &KEYS, &[]).map(|output| output.text);
         assert_eq!(
@@ -124,18 +174,8 @@ fn the_checks_do_not_change_the_output() {
             Err(error) => assert!(error.is_type_mistake || plain.is_err(), "{body}\n{error}"),
         }
 
-        // Ansible's syntax divides as Python does, and has other rules for white space.
-        let divides = body.contains(" // ") || body.contains(" % ");
-        if !divides && let Ok(plain) = &plain {
-            let to_letters = |text: &str| text.replace(char::is_whitespace, "");
-            match render_with(&text, ANSIBLE, &KEYS, &[]) {
-                Ok(ansible) => assert_eq!(
-                    to_letters(&ansible.text),
-                    to_letters(plain),
-                    "Ansible: {body}"
-                ),
-                Err(error) => assert!(error.is_type_mistake, "Ansible: {body}\n{error}"),
-            }
+        if let Ok(plain) = &plain {
+            compare_ansible(&body, plain);
         }
         plain.is_ok()
     });

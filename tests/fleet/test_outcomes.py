@@ -117,7 +117,7 @@ def test_a_temporary_key_of_a_role_does_not_get_the_change_of_root_undone(ci):
     else:
         ci.ctl("set", f"{PREFIX}/flag", "bad", "--ttl", "600")
 
-    ci.member.ctl("apply", ci.commit(value="good"), "--undo-on-failure", "--timeout", "0.1", status=5)
+    ci.member.ctl("apply", ci.commit(value="good"), "--undo-on-failure", "--now", "--timeout", "0.1", status=5)
     change = ci.list_changes()[0]["id"]
     ci.ctl("rollout", "unpause", PREFIX)
 

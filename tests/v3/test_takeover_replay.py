@@ -63,13 +63,22 @@ def send_random_request(member, passwords, choices):
             del passwords[user]
 
 
+def is_allowed(gateway, path, message):
+    """Return whether a call is accepted. A slow password check must not count as a refusal."""
+    try:
+        gateway.call(path, message)
+    except Refused:
+        return False
+    return True
+
+
 def read_rights(member, passwords):
     """Return the keys that each user may read, and whether a wrong password or none is accepted."""
     logins = [None, (ROOT[0], "wrong"), *sorted(passwords.items())]
     gateways = (Gateway(member.v3_port, login=login) for login in logins)
     return [
-        [bool(gateway.try_call("kv/range", {"key": encode(key)})) for key in "abcdef"]
-        + [bool(gateway.login and gateway.try_call("auth/user/get", {"name": gateway.login[0]}))]
+        [is_allowed(gateway, "kv/range", {"key": encode(key)}) for key in "abcdef"]
+        + [bool(gateway.login and is_allowed(gateway, "auth/user/get", {"name": gateway.login[0]}))]
         for gateway in gateways
     ]
 

@@ -471,11 +471,16 @@ def test_an_expiry_is_named_first(programs, folder, processes):
         manager.wait_for_status(f"CERTIFICATE EXPIRED on {date}")
         expired = f"the certificate in {tls}/worker/etcd.cert expired on {date}"
 
-        def fail():
-            # Each watch takes one of the connections from before the expiry.
+        def open_watch():
             watch = cluster.enter_context(socket.create_connection(("127.0.0.1", port), TIMEOUT))
             watch.sendall(b"GET /v2/keys/never?wait=true HTTP/1.1\r\nHost: localhost\r\n\r\n")
-            watch.recv(1)
+            return watch.recv(1024).startswith(b"HTTP/1.1 200")
+
+        def fail():
+            # Fill the connection from before the expiry, which takes 1,000 requests.
+            for _ in range(250):
+                if not open_watch():
+                    break
             return call(programs / "etcdctl", *at_worker, "ls").stderr
 
         error = wait_for(fail, "the worker needs a new connection")

@@ -125,14 +125,20 @@ fn finish_rollout(
     Some(finished)
 }
 
-/// Returns whether a host that was set aside for an earlier failure has yet to try an open change.
+/// Returns whether a host that was set aside or released has yet to try an open change.
 /// The updated hosts stay under observation meanwhile, because the change can still spread.
 fn owes_attempt(state: &FleetState, group: &Group, host: &str, participant: &Participant) -> bool {
     let is_away = state.is_silent(host) || state.has_drain(host, Cause::Operator);
-    let is_untried =
-        |change: &ChangeRecord| change.covers(group) && participant.view.index <= change.since;
+    let is_released_waiter = participant.priority == Priority::Released
+        && participant.state == ParticipantState::Waiting;
+    let tried_index = if is_released_waiter {
+        participant.applied_index.unwrap_or(0)
+    } else {
+        participant.view.index
+    };
+    let is_untried = |change: &ChangeRecord| change.covers(group) && tried_index <= change.since;
 
-    participant.set_aside().is_some()
+    (participant.set_aside().is_some() || is_released_waiter)
         && !is_away
         && state
             .list_changes_in_progress()

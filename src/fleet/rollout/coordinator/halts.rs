@@ -273,6 +273,12 @@ impl Rollout {
             return;
         }
 
+        // Keep the halt after a repair of lost files without a turn, because no monitoring follows it.
+        let is_repair = before.state.phase() == Phase::Waiting && view.content == halt.view.content;
+        if is_repair && halt.cause == HaltKind::LostService {
+            return;
+        }
+
         // If the host recovered by reverting its hook file, other hosts may have received the same
         // bad edit. Record their edited hook files, so that the halt keeps blocking those files.
         let was_reverted =

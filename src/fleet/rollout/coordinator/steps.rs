@@ -321,7 +321,7 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
             revision: state.next_revision(),
             holder: step.daemon,
             is_edit,
-            availability: rate_before_turn(state, host, &participant),
+            availability: rate_before_turn(state, step, &participant),
             working: affected
                 .filter(|(_, instance)| instance.health.may_be_working())
                 .map(|(key, _)| key.clone())
@@ -352,7 +352,12 @@ fn grant(state: &mut FleetState, evidence: &Evidence<'_>, step: &Step<'_>, view:
 
 /// Returns the availability of the host's services before its turn. If the turn fails, the result
 /// helps to decide whether the change is to blame.
-fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -> Availability {
+fn rate_before_turn(
+    state: &FleetState,
+    step: &Step<'_>,
+    participant: &Participant,
+) -> Availability {
+    let &Step { group, host, .. } = step;
     let has_own_fault = participant.is_broken() && participant.set_aside().is_some();
     let has_instance = state
         .affected_instances(host, &participant.hook)
@@ -363,6 +368,16 @@ fn rate_before_turn(state: &FleetState, host: &str, participant: &Participant) -
     // host as down if it has not recovered from a failure for which no change was blamed.
     if has_own_fault && !has_instance {
         return Availability::Down;
+    }
+
+    // After `host forget`, only `verify` can show that a service is down. Ask for that test, so
+    // that such a host does not halt the values that the fleet runs.
+    let is_unknown = participant.passed.is_none() && !participant.hook.is_new && !has_instance;
+    let wants_good_values = participant
+        .wanted()
+        .is_some_and(|wanted| state.rollouts[group].is_known_good(wanted));
+    if is_unknown && wants_good_values && participant.hook.is_edited != Some(true) {
+        return Availability::Degraded;
     }
 
     // Report `Degraded` for a service that is up but failed recently, because it could be
@@ -450,17 +465,16 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
 }
 
 /// Returns whether a turn that replaced no file has ended the monitoring of the values in `view`,
-/// which the host still runs and which have yet to succeed on all hosts.
+/// which the host still runs.
 fn has_interrupted_watch(rollout: &Rollout, participant: &Participant, view: &View) -> bool {
-    let has_kept_files = matches!(
-        participant.state,
-        ParticipantState::Changing { .. } | ParticipantState::Rejected { .. }
-    ) && participant.has_passed_with(view);
-    let is_unproven = rollout
-        .find_proven()
-        .is_some_and(|proven| !proven.has_values_of(view));
+    let has_returned_turn = matches!(participant.state, ParticipantState::Changing { .. });
+    // The undo of a rejected change needs no monitoring if its values have succeeded on all hosts.
+    let has_unproven_undo = matches!(participant.state, ParticipantState::Rejected { .. })
+        && rollout
+            .find_proven()
+            .is_some_and(|proven| !proven.has_values_of(view));
 
-    has_kept_files && is_unproven && participant.watch.is_none()
+    (has_returned_turn || has_unproven_undo) && participant.has_passed_with(view)
 }
 
 fn begin_watch(state: &FleetState, host: &str, participant: &Participant) -> Option<Watch> {

@@ -218,6 +218,11 @@ impl FleetState {
             self.rollouts.insert(group, rollout);
         }
 
+        // A queued reboot may have happened since the backup. A host that still waits asks again.
+        for host in self.hosts.clone().keys() {
+            self.update_host(host, |record| record.reboot = None);
+        }
+
         for (id, change) in self.clone().list_changes_in_progress() {
             let index = change
                 .covered

@@ -290,3 +290,39 @@ fn two_former_primaries_from_before_the_upgrade_can_take_over_from_each_other() 
     site.wait(40);
     assert!(!site.is_halted());
 }
+
+#[test]
+fn a_forgotten_host_whose_service_was_down_does_not_halt_the_values_of_the_fleet() {
+    let mut site = backends("a b c");
+    site.report("a", Down);
+    site.apply(&Change::Forget("a".to_owned()));
+
+    site.facts.was_failing = Some(true);
+    site.fail("a", 1, Phase::RolledBack);
+    assert!(!site.is_halted());
+}
+
+#[test]
+fn a_loss_counts_while_a_released_host_has_yet_to_try_the_change() {
+    let mut site = backends("a b c");
+    site.write("port", 2);
+    assert_eq!(site.ask("a", 2), "ok");
+    site.ask("c", 2);
+    site.release("c", site.revision());
+    site.pass("a", 2);
+    site.update("b", 2);
+
+    site.report("a", Down);
+    assert!(site.ask("c", 2).starts_with("a has lost"));
+}
+
+#[test]
+fn a_host_that_returns_its_turn_is_observed_during_the_undo() {
+    let mut site = backends("a b c");
+    site.update("b", 2);
+    assert_eq!(site.ask("a", 2), "ok");
+    site.pass("a", (3, "1"));
+
+    site.report("a", Down);
+    assert!(site.ask("b", (3, "1")).starts_with("a has lost"));
+}

@@ -211,3 +211,15 @@ fn at_version_4_a_broken_host_keeps_its_turn_also_when_reinstalled() {
     assert_eq!(site.send("a", ask(view(2, "2"), Condition::New)), HALTED);
     assert_eq!(site.ask("b", 3), "a has the turn");
 }
+
+#[test]
+fn a_repair_without_a_turn_does_not_end_the_halt_for_a_lost_service() {
+    let mut site = super::health::backends("a b c");
+    site.update("a", 2);
+    site.report("a", coordinator::AnnouncerState::Down);
+    site.wait(30);
+
+    assert!(site.ask("a", 2).starts_with("the change failed on a"));
+    site.pass("a", 2);
+    assert!(site.is_halted());
+}

@@ -1,5 +1,6 @@
 //! The queue that turns, reboots and drains share, from cluster version 5 on.
 
+use super::health::backends;
 use super::site::*;
 use crate::fleet::rollout::instances::ServicePattern;
 
@@ -287,4 +288,30 @@ fn the_instances_of_a_service_are_told_by_their_keys() {
     for key in ["", "web", "services/web"] {
         assert!(ServicePattern::of(key, "w1").is_none());
     }
+}
+
+#[test]
+fn a_reboot_that_was_queued_in_a_backup_delays_no_turn() {
+    let mut site = backends("a b");
+    assert_eq!(site.ask("a", 2), "ok");
+    assert_ne!(site.reboot("b"), "ok");
+    site.recover(100, 100);
+
+    site.pass("a", (100, "2"));
+    assert_eq!(site.ask("b", (100, "2")), "ok");
+}
+
+#[test]
+fn a_first_run_on_the_last_instance_waits_for_a_turn_but_not_for_a_dead_host() {
+    let mut site = backends("a b");
+    let first_run = ask(1.to_view(), Condition::New);
+    assert_eq!(site.ask("a", 2), "ok");
+    assert!(
+        site.send("b/new", first_run.clone())
+            .starts_with("a has the turn")
+    );
+
+    site.pass("a", 2);
+    site.switch_off("a");
+    assert_eq!(site.send("b/new", first_run), "ok");
 }

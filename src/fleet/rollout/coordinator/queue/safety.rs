@@ -98,7 +98,7 @@ impl<'a> Safety<'a> {
         disruptions: &[Disruption<'a>],
     ) -> Option<Blocker> {
         let planned = &waiter.planned;
-        if waiter.is_idle() || self.state.has_drain(planned.host, Cause::Operator) {
+        if self.state.has_drain(planned.host, Cause::Operator) {
             return None;
         }
 
@@ -106,6 +106,9 @@ impl<'a> Safety<'a> {
             .iter()
             .filter(|other| other.is_trusted || other.is_in_rollout_of(planned))
             .partition(|other| other.host == planned.host);
+        if waiter.is_idle() {
+            return self.check_first_run(waiter, &others);
+        }
         if let Some(running) = own
             .iter()
             .find(|other| other.is_running() && other.group() != planned.group())
@@ -128,6 +131,22 @@ impl<'a> Safety<'a> {
             .or_else(|| self.check_instances(planned, &others))
             .or_else(|| self.check_followers(planned, &others))
             .or_else(|| self.check_redundancy(waiter))
+    }
+
+    /// Returns a blocker if the retry of a first run would take down the last healthy instance
+    /// during another host's turn or reboot. A longer wait could keep the host from ending its own
+    /// halt.
+    fn check_first_run(&self, waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blocker> {
+        if waiter.is_overridden {
+            return None;
+        }
+
+        self.list_last_instances(&waiter.planned, others)
+            .find(|blocker| {
+                others
+                    .iter()
+                    .any(|other| other.is_running() && blocker.host() == Some(other.host))
+            })
     }
 
     /// Returns whether `other.host` is waiting for `planned.host` to repair a failed service. For

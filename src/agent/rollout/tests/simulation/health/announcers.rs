@@ -80,12 +80,16 @@ impl Announcer {
 
     pub(super) fn start(&mut self) {
         if self.life != Life::Running {
+            // systemd completes a stop first, including its wait for the followers.
+            if matches!(self.life, Life::Ended(_)) || self.has_written {
+                self.settling_since = None;
+            }
+
             self.life = Life::Running;
             self.run += 1;
             self.next_check = 0;
             self.is_healthy = false;
             self.has_written = false;
-            self.settling_since = None;
         }
     }
 

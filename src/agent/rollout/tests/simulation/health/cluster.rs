@@ -29,6 +29,8 @@ pub(super) struct Cluster {
     queue_status: Vec<Option<QueueStatus>>,
     pub(super) network: Vec<Message>,
     in_flight: Option<(Proposal, Option<Message>)>,
+    /// The index of the keys at the last decision. Further writes can precede its commit.
+    pub(super) decided_index: u64,
     /// Whether the next instance on which a slow commit relies will crash meanwhile.
     pub(super) loses_substitute: bool,
     next_tick: Millis,
@@ -66,6 +68,7 @@ impl Cluster {
             queue_status: Vec::new(),
             network: Vec::new(),
             in_flight: None,
+            decided_index: 0,
             loses_substitute: false,
             next_tick: 0,
         }
@@ -303,6 +306,7 @@ impl World {
             .replica
             .decide(&mut coordinator, &observed, request);
         self.cluster.coordinator = coordinator;
+        self.cluster.decided_index = self.last_index();
 
         let proposal = match decided {
             Ok(proposal) => proposal,

@@ -82,7 +82,10 @@ impl World {
                 } else {
                     "no undo: overlapping apply"
                 };
-                let is_standing = other.id != write.id && self.find_undo(other).is_none();
+                let is_standing = other.id != write.id
+                    && self
+                        .find_undo(other)
+                        .is_none_or(|undo| undo.index > self.cluster.decided_index);
                 (is_standing && is_untried(other.index)).then_some(kind)
             }
             Suspect::UntrackedKey { .. } => {

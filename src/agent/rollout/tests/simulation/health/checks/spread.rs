@@ -3,6 +3,7 @@
 use super::super::World;
 use super::super::config::Effect;
 use super::Promise;
+use crate::agent::rollout::deployer::TrialKind;
 use crate::fleet::rollout::View;
 
 impl World {
@@ -68,7 +69,11 @@ impl World {
             .list_other_hooks(id)
             .filter(|other| {
                 let grant = &self.judge.grants[*other];
+                // The start of a service that is down belongs to no grant.
+                let trial = self.hooks[*other].trial.as_ref();
+                let is_start = trial.is_some_and(|trial| trial.kind == TrialKind::Restart);
                 self.hooks[*other].turn.is_some()
+                    && !is_start
                     && grant.was_healthy
                     && grant.rollbacks <= 1
                     && !self.is_void(self.hooks[*other].host, grant)

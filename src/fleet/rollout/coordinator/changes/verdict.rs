@@ -11,6 +11,7 @@ use super::hooks::FleetHooks;
 use super::suspects::Incident;
 use crate::fleet::rollout::coordinator::history::UndoObjection;
 use crate::fleet::rollout::coordinator::observations::{Evidence, SILENCE};
+use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::coordinator::timers::{Timer, Timers};
 use crate::fleet::rollout::state::{ChangeRecord, CoveredHooks, Trial};
 use crate::fleet::rollout::{
@@ -316,6 +317,10 @@ impl<'a> Judge<'a> {
     /// Returns whether the hook's keys at `index` include a change that was later undone. A late
     /// report can mention its failure even after the undo has succeeded.
     fn was_undone(&self, covered: &CoveredHooks, index: u64) -> bool {
+        if !Rule::NewerResult.applies() {
+            return false;
+        }
+
         let changes = &self.fleet.state.changes;
         changes.values().any(|change| {
             let undo = change.undone_by.and_then(|id| changes.get(&id));

@@ -130,6 +130,7 @@ impl<'a> Previewer<'a> {
             Vec::new()
         };
         let old = String::from_utf8_lossy(&old).into_owned();
+        let new = String::from_utf8_lossy(file.content.as_bytes()).into_owned();
 
         let began = Instant::now();
         let timeout = DIFF_TIME_MAX
@@ -137,7 +138,7 @@ impl<'a> Previewer<'a> {
             .max(DIFF_TIME_MIN);
         let diff = TextDiff::configure()
             .timeout(timeout)
-            .diff_lines(&old, &file.content);
+            .diff_lines(&old, &new);
         self.diff_time += began.elapsed();
 
         let path = file.dest.display().to_string();

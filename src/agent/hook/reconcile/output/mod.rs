@@ -4,6 +4,8 @@
 //! A service may load every matching file in a directory, so the temporary files get names that
 //! common patterns such as `*.conf` do not match. See [`to_temporary`].
 
+mod wanted;
+
 use std::ffi::OsString;
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Read};
@@ -21,6 +23,8 @@ use crate::host::extended_attributes::ExtendedAttributes;
 use crate::host::target::{Missing, Target, open_target};
 use crate::template::text::TEXT_BYTES_MAX;
 
+pub(crate) use wanted::{Content, Rendered, to_digests};
+
 /// The name prefix of a new file before it is renamed into place.
 pub(super) const NEW: &str = ".etcd-new-";
 
@@ -30,15 +34,6 @@ const UNDO: &str = ".etcd-undo-";
 /// The prefix of the temporary name under which a replaced file is kept, so that it can be restored
 /// if the hook's `check` fails.
 pub(super) const KEPT: &str = ".etcd-kept-";
-
-/// The desired content, mode and owner of an output file.
-#[derive(Clone, Debug)]
-pub(crate) struct Rendered {
-    pub(super) dest: PathBuf,
-    pub(super) content: String,
-    pub(super) mode: Option<u32>,
-    pub(super) owner: Owner,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Difference {
@@ -156,7 +151,7 @@ impl Rendered {
         // Treat a symbolic link as different content, because the hook replaces a link with a
         // regular file instead of following it.
         if !found.is_file()
-            || found.len() != self.content.len() as u64
+            || found.len() != self.content.as_bytes().len() as u64
             || read_file(&dest).map_err(failed)? != self.content.as_bytes()
         {
             return Ok(Some(Difference::Content));

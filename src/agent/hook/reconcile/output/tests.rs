@@ -7,7 +7,7 @@ use super::*;
 fn rendered(dest: &Path, content: &str) -> Rendered {
     Rendered {
         dest: dest.to_owned(),
-        content: String::from(content),
+        content: Content::File(String::from(content).into()),
         mode: None,
         owner: Owner::default(),
     }

@@ -37,7 +37,7 @@ pub(crate) async fn wait_for_sources(
             continue;
         };
         let has_content = || file.dest.metadata().is_ok_and(|found| found.len() > 0);
-        if !rendered.content.is_empty() || !has_content() {
+        if !rendered.content.as_bytes().is_empty() || !has_content() {
             continue;
         }
 

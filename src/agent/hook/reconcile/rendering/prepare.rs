@@ -8,7 +8,7 @@ use tokio::task::{JoinError, spawn_blocking};
 use super::render::Templates;
 use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::hook::reconcile::keys::tree::Tree;
-use crate::agent::hook::reconcile::output::{Rendered, Signature};
+use crate::agent::hook::reconcile::output::{Content, Rendered, Signature};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::claim::ClaimError;
 use crate::agent::hook::reconcile::storage::origin::find_hold;
@@ -256,7 +256,7 @@ fn to_files(plan: &StatePlan, texts: Vec<String>) -> Vec<Rendered> {
         .zip(texts)
         .map(|(file, content)| Rendered {
             dest: file.dest.clone(),
-            content,
+            content: Content::File(content.into()),
             mode: file.mode,
             owner: file.owner,
         });

@@ -151,7 +151,7 @@ impl FileSet {
     /// does not restore that edit.
     pub(crate) fn set_content(&mut self, file: &Rendered) {
         if let Some(Entry::File { base64, .. }) = self.files.get_mut(&file.dest) {
-            *base64 = STANDARD.encode(&file.content);
+            *base64 = STANDARD.encode(file.content.as_bytes());
         }
     }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::Checker;
 use super::finding::{Finding, Place, Severity, join_names, parse_line};
-use crate::agent::hook::{Hook, parse_key_hook};
+use crate::agent::hook::{Hook, list_template_nodes, parse_key_hook};
 use crate::api::Api;
 use crate::fleet::history::KeyDiff;
 use crate::fleet::hook_keys::{GroupHost, HookGroup, hide_details, to_hook_name};
@@ -71,7 +71,7 @@ impl Definition {
 
     fn find_setting(&self, template: Option<usize>, setting: &str) -> Option<&Node> {
         let mapping = match template {
-            Some(index) => self.mapping.get("templates")?.children().nth(index)?,
+            Some(index) => list_template_nodes(&self.mapping).nth(index)?,
             None => &self.mapping,
         };
         mapping.get(setting)

@@ -4,7 +4,7 @@
 //! merge keys and `_` in place of `-`, and unknown keys are ignored. Each item is therefore
 //! normalized to hook file syntax before validation.
 
-use crate::agent::hook::{self, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
+use crate::agent::hook::{self, FILE_ITEM_KEYS, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
 use crate::util::nearest::nearest;
 use crate::yaml::node::{Entry, Located, Node, Value};
 use crate::yaml::report::{Position, Report, quoted};
@@ -143,7 +143,9 @@ fn setting(shape: Shape, entry: &Entry<'_>, what: &str, report: &mut Report) -> 
         Shape::Variables => variables(node, what, report),
         Shape::Group(known) => group(node, what, known, report),
         Shape::Templates => {
-            let known: Vec<_> = shapes(TEMPLATE_ITEM_KEYS).collect();
+            let known: Vec<_> = shapes(TEMPLATE_ITEM_KEYS)
+                .chain(shapes(FILE_ITEM_KEYS))
+                .collect();
             let items = node.items(what, report).iter();
             let (items, groups) = items
                 .map(|item| group(item, "a template of a hook", &known, report))

@@ -110,7 +110,8 @@ fn is_template(path: &str, checked: &Checked, host: &HostHooks) -> bool {
 
     let mut hooks = texts.filter_map(|text| serde_yaml::from_slice::<serde_yaml::Value>(text).ok());
     hooks.any(|hook| {
-        let templates = hook["templates"].as_sequence().into_iter().flatten();
+        let lists = [hook["templates"].as_sequence(), hook["files"].as_sequence()];
+        let templates = lists.into_iter().flatten().flatten();
         let mut sources = templates.filter_map(|template| template["source"].as_str());
         sources.any(|source| {
             paths::clean(&Path::new(HOOK_DIRECTORY).join(source).to_string_lossy()) == path

@@ -23,8 +23,8 @@ use serde_json::json;
 use super::terminal::table;
 use super::{Exit, GlobalOptions, args};
 use crate::agent::hook::{
-    Api, HOOK_KEYS, HookDirectory, HookKey, HookKind, HookSet, OPT_IN_FILE, TEMPLATE_ITEM_KEYS,
-    run_hooks,
+    Api, FILE_ITEM_KEYS, HOOK_KEYS, HookDirectory, HookKey, HookKind, HookSet, OPT_IN_FILE,
+    TEMPLATE_ITEM_KEYS, run_hooks,
 };
 pub(crate) use hook_changes::render_changes;
 use hook_service::{ConnectRetry, print_line, serve, to_exit};
@@ -54,13 +54,15 @@ pub(super) fn describe_file() -> String {
         "A hook is a YAML file NAME.yaml in {DIRECTORY}, with these keys (shown with their default, or an \
          example):\n\n{}\nBy default the command runs for each change, with the environment variables of \
          exec-watch. Such a hook also takes:\n\n{}\nWith templates or once, the hook acts on the current state of the keys \
-         instead:\n\n{}\nEach item of templates has:\n\n{}\nThe directory and the files must belong to root and be \
+         instead:\n\n{}\nEach item of templates has:\n\n{}\nAn item of files is a template, or has dest and one \
+         of:\n\n{}\nThe directory and the files must belong to root and be \
          writable by root only.\n\nIf the directory has a file {OPT_IN_FILE} with a line such as `prefixes: [/hooks/web]`, \
          each key below those prefixes is a hook too. Whoever may write such a key is root on this host.",
         describe(HOOK_KEYS, HookKind::Any),
         describe(HOOK_KEYS, HookKind::Events),
         describe(HOOK_KEYS, HookKind::State),
         describe(TEMPLATE_ITEM_KEYS, HookKind::State),
+        describe(FILE_ITEM_KEYS, HookKind::State),
     )
 }
 
@@ -421,7 +423,12 @@ mod tests {
                 format!("{required:?}")
             );
         }
-        let keys = || HOOK_KEYS.iter().chain(TEMPLATE_ITEM_KEYS);
+        let keys = || {
+            HOOK_KEYS
+                .iter()
+                .chain(TEMPLATE_ITEM_KEYS)
+                .chain(FILE_ITEM_KEYS)
+        };
         let help = describe_file();
         let words: Vec<&str> = help.split_whitespace().collect();
         let words = words.join(" ");

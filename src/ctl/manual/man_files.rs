@@ -2,7 +2,7 @@
 
 use clap_mangen::roff::{Roff, bold, italic, roman};
 
-use crate::agent::hook::{HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS};
+use crate::agent::hook::{FILE_ITEM_KEYS, HOOK_KEYS, HookKey, HookKind, TEMPLATE_ITEM_KEYS};
 use crate::config::VERSION;
 use crate::config::table::{ETCD_OPTIONS, FileKey, Form, OptionSpec, Section};
 use crate::ctl::hook::{DIRECTORY, STATE_DIRECTORY};
@@ -60,7 +60,7 @@ templates:
 command: [systemctl, reload, proxy]";
 
 /// The sections of the keys of a hook's file, by what takes them.
-const HOOK_SECTIONS: [(&str, &[HookKey], HookKind); 4] = [
+const HOOK_SECTIONS: [(&str, &[HookKey], HookKind); 5] = [
     ("KEYS", HOOK_KEYS, HookKind::Any),
     (
         "KEYS OF HOOKS THAT RUN FOR EACH CHANGE",
@@ -73,6 +73,11 @@ const HOOK_SECTIONS: [(&str, &[HookKey], HookKind); 4] = [
         HookKind::State,
     ),
     ("KEYS OF A TEMPLATE", TEMPLATE_ITEM_KEYS, HookKind::State),
+    (
+        "OTHER KINDS OF ITEM IN FILES",
+        FILE_ITEM_KEYS,
+        HookKind::State,
+    ),
 ];
 
 /// The templates' additions to Jinja.

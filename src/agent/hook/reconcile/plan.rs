@@ -16,6 +16,7 @@ use crate::agent::hook::command::CommandSpec;
 use crate::agent::hook::hold::ACCEPT;
 use crate::agent::hook::schema::directory::HookDirectory;
 use crate::agent::hook::schema::file::Hook;
+use crate::agent::hook::schema::path_item::PathItem;
 use crate::agent::hook::schema::settings::{OnDrift, VarsKey};
 use crate::agent::hook::schema::template::{Check, Template, TemplateText};
 use crate::agent::hook::subject::Subject;
@@ -58,6 +59,8 @@ pub(crate) struct StatePlan {
     pub(super) more_keys: Vec<String>,
     pub(super) wait: Wait,
     pub(super) files: Vec<FilePlan>,
+    /// The items of `files` other than templates.
+    pub(super) paths: Vec<PathPlan>,
     /// The hook's command, with its user, environment and timeout. These three settings also apply
     /// to the hook's `check` commands.
     ///
@@ -98,6 +101,13 @@ pub(crate) struct FilePlan {
     pub(super) creates_dirs: bool,
 }
 
+/// The resolved settings of a copy, a directory, a link or an absent path.
+#[derive(Clone, Debug)]
+pub(crate) struct PathPlan {
+    pub(super) item: PathItem,
+    pub(super) owner: Owner,
+}
+
 impl StatePlan {
     /// Creates the plan of a hook. Relative template paths are resolved against `directory`, and `state` is the state file.
     ///
@@ -134,6 +144,11 @@ impl StatePlan {
             unit_files: UnitFiles::default(),
             wait: hook.wait,
             files: files.collect::<Result<_, _>>()?,
+            paths: hook
+                .paths
+                .iter()
+                .map(PathPlan::new)
+                .collect::<Result<_, _>>()?,
             verify: hook.verify.as_ref().map(|words| CommandSpec {
                 words: words.iter().map(OsString::from).collect(),
                 timeout: hook.turn.verify_timeout.or(spec.timeout),
@@ -328,6 +343,16 @@ impl StatePlan {
         files
             .flat_map(FilePlan::list_places)
             .try_for_each(|place| output::create_directory_of(&place))
+    }
+}
+
+impl PathPlan {
+    fn new(item: &PathItem) -> Result<Self, UserError> {
+        let owner = item.owner.as_deref().map(user::find_owner).transpose()?;
+        Ok(Self {
+            item: item.clone(),
+            owner: owner.unwrap_or_default(),
+        })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Parsing a hook's YAML file into a validated [`Hook`] or a list of [`Problem`]s. This module does no I/O.
 
 use std::fmt;
+use std::path::Path;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -8,9 +9,10 @@ use serde::{Deserialize, Serialize};
 use super::field::{self, Expected, OnFailure, Reader};
 use super::keys::HookKind::{self, Any, Events, State};
 use super::keys::{HOOK_KEYS, names};
+use super::path_item::{self, PathItem};
 use super::settings::{self, FileSettings};
 use super::template::{self, Template, TemplateText};
-use super::turn::{self, TurnSettings};
+use super::turn::{self, MinHealthy, TurnSettings};
 use crate::agent::hook::reconcile::Wait;
 use crate::agent::hook::subject::{Api, Subject};
 use crate::config::nearest::nearest;
@@ -52,7 +54,17 @@ pub struct Hook {
     pub(crate) at_once: Option<u32>,
     /// The maximum number of commands that run at once; at least 1.
     pub(crate) concurrency: u16,
+    /// The items of `templates`, followed by the templates in `files`.
     pub(crate) templates: Vec<Template>,
+    /// The items of `files` other than templates.
+    pub(crate) paths: Vec<PathItem>,
+    /// Whether the hook removes the paths that it has created and no longer names.
+    pub(crate) prunes: bool,
+    /// The command that runs before any file changes, if it is new on the host.
+    pub(crate) prepare: Option<Vec<String>>,
+    /// The sorted names of the hooks that must pass before this hook begins.
+    pub(crate) after: Vec<String>,
+    pub(crate) min_healthy: Option<MinHealthy>,
     /// Whether the command runs once per batch of changes, instead of once per change.
     pub(crate) once: bool,
     pub(crate) wait: Wait,
@@ -79,7 +91,21 @@ pub(crate) struct KeySource {
 impl Hook {
     /// Returns whether this is a state hook, which acts on the current keys instead of on each change.
     pub(crate) fn is_by_state(&self) -> bool {
-        self.once || !self.templates.is_empty()
+        self.once || self.has_files()
+    }
+
+    /// Returns whether the hook has `templates` or `files`. With `prune`, `files` may be empty.
+    pub(crate) fn has_files(&self) -> bool {
+        self.prunes || self.list_dests().next().is_some()
+    }
+
+    /// Returns the `dest` of each item in `templates` and `files`.
+    pub(crate) fn list_dests(&self) -> impl Iterator<Item = &Path> {
+        let templates = self
+            .templates
+            .iter()
+            .map(|template| template.dest.as_path());
+        templates.chain(self.paths.iter().map(|item| item.dest.as_path()))
     }
 
     /// Returns the parameters for watching the hook's first key.
@@ -111,10 +137,7 @@ impl Hook {
 
     /// Formats the destination files and the command on one line, for a table.
     pub(crate) fn command_line(&self) -> String {
-        let files = self
-            .templates
-            .iter()
-            .map(|template| template.dest.display());
+        let files = self.list_dests().map(Path::display);
         let files: Vec<String> = files.map(|path| format!("{path}:")).collect();
         let words = files.iter().chain(&self.words);
         let words: Vec<&str> = words.map(String::as_str).collect();
@@ -188,7 +211,7 @@ impl fmt::Display for Problem {
             }
             ProblemKind::MissingKey(name) => write!(f, "required key `{name}` is missing"),
             ProblemKind::OtherKind(name, State) if settings::NAMES.contains(name) => {
-                write!(f, "`{name}` needs `templates`")
+                write!(f, "`{name}` needs `templates` or `files`")
             }
             ProblemKind::OtherKind(name, State) => {
                 write!(f, "`{name}` needs `templates` or `once: true`")
@@ -301,8 +324,7 @@ fn find_warnings(hook: &Node) -> Vec<&'static str> {
     };
     let host = keys.filter_map(Node::scalar).any(has_variable);
 
-    let mut templates = hook.get("templates").into_iter().flat_map(Node::children);
-    let mode = templates.find_map(|template| template.find_swallowed_mode("mode"));
+    let mode = path_item::list_item_nodes(hook).find_map(|item| item.find_swallowed_mode("mode"));
     let user = hook.find_swallowed("user");
     [user.map(|_| USER), mode.map(|_| MODE), host.then_some(HOST)]
         .into_iter()
@@ -320,10 +342,10 @@ impl Fields<'_> {
     fn read(&mut self, default_api: Api) -> Hook {
         let mut templates = self.optional("templates", template::templates);
         let once = self.optional("once", field::boolean).unwrap_or(false);
-        let is_by_state = once || self.mapping.get("templates").is_some();
+        let is_by_state = once || self.has_files();
         self.check_kind(if is_by_state { State } else { Events });
 
-        let words = if self.mapping.get("templates").is_some() {
+        let words = if self.has_files() {
             self.optional("command", field::command)
         } else {
             self.required("command", field::command)
@@ -356,6 +378,10 @@ impl Fields<'_> {
                 template::resolve_keys(templates, node, &subjects),
             );
         }
+
+        let mut templates = templates.unwrap_or_default();
+        let prunes = self.switch("prune", false);
+        let paths = self.read_paths(&subjects, &mut templates, prunes);
 
         let mut keys = keys.into_iter().flatten();
         let hold: Reader<Duration> = match self.mapping.get("verify") {
@@ -392,7 +418,12 @@ impl Fields<'_> {
             concurrency: self
                 .optional("concurrency", field::concurrency)
                 .unwrap_or(1),
-            templates: templates.unwrap_or_default(),
+            templates,
+            paths,
+            prunes,
+            prepare: self.optional("prepare", field::command),
+            after: self.optional("after", turn::after).unwrap_or_default(),
+            min_healthy: self.read_min_healthy(),
             once,
             wait: self.optional("wait", field::wait).unwrap_or_default(),
             warnings: find_warnings(self.mapping),
@@ -401,6 +432,47 @@ impl Fields<'_> {
             source: None,
             is_detached: false,
         }
+    }
+
+    fn has_files(&self) -> bool {
+        self.mapping.get("templates").is_some() || self.mapping.get("files").is_some()
+    }
+
+    /// Parses `files`. Appends its templates to `templates`, and returns the other items.
+    fn read_paths(
+        &mut self,
+        subjects: &[Subject],
+        templates: &mut Vec<Template>,
+        prunes: bool,
+    ) -> Vec<PathItem> {
+        const NOT_EMPTY: &str = "at least one item, or `prune: true` to remove the hook's files";
+
+        // The items are validated against the watched keys, so skip them if those are unknown.
+        let node = match self.mapping.get("files") {
+            Some(node) if !subjects.is_empty() => node,
+            Some(_) | None => return Vec::new(),
+        };
+
+        let mut paths = path_item::files(node, subjects, templates);
+        if paths.as_ref().is_ok_and(Vec::is_empty) && templates.is_empty() && !prunes {
+            paths = field::expected(NOT_EMPTY, node);
+        }
+        self.report("files", paths).unwrap_or_default()
+    }
+
+    fn read_min_healthy(&mut self) -> Option<MinHealthy> {
+        let node = self.mapping.get("min-healthy")?;
+        if self.mapping.get("rollout").is_some() {
+            return self.report("min-healthy", turn::min_healthy(node));
+        }
+
+        let error = Expected {
+            what: "`rollout` too, since all hosts change at once without it",
+            found: String::from("no `rollout`"),
+            line: node.position.line,
+            below: None,
+        };
+        self.report("min-healthy", Err(error))
     }
 
     /// Parses the settings that apply to all templates. `subjects` holds the hook's watched keys,
@@ -437,7 +509,7 @@ impl Fields<'_> {
     /// Rejects `on-failure: rollback` if the hook has no templates, or has neither `command` nor `verify`.
     fn check_rollback(&mut self) {
         let has = |name| self.mapping.get(name).is_some();
-        let expected = if !has("templates") {
+        let expected = if !self.has_files() {
             "stop or continue, since a hook without `templates` has no files to roll back"
         } else if !has("command") && !has("verify") {
             "stop or continue, since without `command` or `verify` nothing can fail after the files are replaced"
@@ -464,7 +536,7 @@ impl Fields<'_> {
     /// Rejects the settings that are valid only for the other kind of hook (event or state). Also
     /// rejects template settings, such as `vars`, if the hook has no `templates`.
     fn check_kind(&mut self, kind: HookKind) {
-        let has_templates = self.mapping.get("templates").is_some();
+        let has_templates = self.has_files();
         let others = HOOK_KEYS.iter().filter(|key| {
             let lacks_templates = settings::NAMES.contains(&key.name) && !has_templates;
             lacks_templates || ![Any, kind].contains(&key.of)

@@ -11,9 +11,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::file::Hook;
+use super::path_item::{PathItem, PathKind};
 use super::settings::{FileSettings, OnDrift, VarsKey};
 use super::template::{Check, Syntax, Template, TemplateText};
-use super::turn::{ShowOutput, TurnSettings};
+use super::turn::{MinHealthy, ShowOutput, TurnSettings};
 use crate::agent::hook::reconcile::Wait;
 use crate::agent::hook::subject::Api;
 
@@ -40,6 +41,11 @@ impl Hook {
             at_once,
             concurrency,
             templates,
+            paths,
+            prunes,
+            prepare,
+            after,
+            min_healthy,
             once,
             wait,
             warnings,
@@ -74,6 +80,11 @@ impl Hook {
             .field("warnings", warnings)
             .field_unless("turn", turn, &TurnSettings::default())
             .field_unless("files", files, &FileSettings::default())
+            .field_unless("paths", paths, &Vec::new())
+            .field_unless("prunes", prunes, &false)
+            .field_unless("prepare", prepare, &None)
+            .field_unless("after", after, &Vec::new())
+            .field_unless("min_healthy", min_healthy, &None)
             .finish()
     }
 }
@@ -138,6 +149,51 @@ impl Encode for Template {
             .field("creates_dirs", creates_dirs)
             .field_unless("syntax", syntax, &Syntax::Jinja)
             .finish()
+    }
+}
+
+impl Encode for PathItem {
+    fn encode(&self) -> String {
+        let Self {
+            kind,
+            dest,
+            mode,
+            owner,
+            check,
+            check_dir,
+            creates_dirs,
+        } = self;
+
+        Record::new("PathItem")
+            .field("kind", kind)
+            .field("dest", dest)
+            .field("mode", mode)
+            .field("owner", owner)
+            .field("check", check)
+            .field("check_dir", check_dir)
+            .field("creates_dirs", creates_dirs)
+            .finish()
+    }
+}
+
+impl Encode for PathKind {
+    fn encode(&self) -> String {
+        match self {
+            Self::Copy(key) => tag("Copy", key),
+            Self::CopyDir(prefix) => tag("CopyDir", prefix),
+            Self::Directory => String::from("Directory"),
+            Self::Link(target) => tag("Link", target),
+            Self::Absent => String::from("Absent"),
+        }
+    }
+}
+
+impl Encode for MinHealthy {
+    fn encode(&self) -> String {
+        match self {
+            Self::Count(count) => tag("Count", count),
+            Self::Majority => String::from("Majority"),
+        }
     }
 }
 

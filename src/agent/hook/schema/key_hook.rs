@@ -2,10 +2,10 @@
 //! does no I/O.
 
 use super::file::{Hook, KeySource, Problem, ProblemKind, from_node_in, read_mapping};
+use super::path_item::list_template_nodes;
 use crate::api::Api;
 use crate::fleet::hook_keys::{SOURCE_NAME, to_hook_name};
 use crate::template::quote::is_name;
-use crate::yaml::node::Node;
 
 /// The maximum length of a hook's name, which is used in file names and stored in the cluster.
 const NAME_BYTES_MAX: usize = 64;
@@ -58,11 +58,7 @@ pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, 
 
     // Reject templates that name a local `source` file. A hook in a pull request could otherwise
     // read the CI machine's files when CI renders it.
-    let mut templates = mapping
-        .get("templates")
-        .into_iter()
-        .flat_map(Node::children);
-    if let Some(node) = templates.find_map(|template| template.get("source")) {
+    if let Some(node) = list_template_nodes(&mapping).find_map(|template| template.get("source")) {
         return Err(KeyHookError::LocalSource(node.position.line));
     }
 

@@ -36,7 +36,7 @@ pub(crate) enum Shape {
     Variables,
     /// A nested mapping. Holds the name and shape of each allowed setting.
     Group(&'static [(&'static str, Shape)]),
-    /// A list of template definitions, each a mapping with the settings in [`TEMPLATE_ITEM_KEYS`].
+    /// A list of mappings with the settings in [`TEMPLATE_ITEM_KEYS`] and [`FILE_ITEM_KEYS`].
     Templates,
 }
 
@@ -74,6 +74,13 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
     default(Events, "concurrency", Number, "1", "Number of commands that may run at once; changes of one key stay in order."),
     example(State, "templates", Templates, "[{source: app.conf, dest: /etc/app.conf}]", "Files to render from the keys; the \
         command runs once if any file has changed."),
+    example(State, "files", Templates, "[{copy: /services/key, dest: /etc/app.key}]", "Paths that the hook owns: templates, \
+        copies, directories, links and absent paths. Whatever needs templates works with files too."),
+    default(State, "prune", Switch, "false", "Remove the paths that the hook has created and no longer names, also when the \
+        hook itself is removed."),
+    example(State, "prepare", Command, "[/srv/app/fetch, v1.3.0]", "Idempotent command that runs before any file changes, when \
+        it is new on the host or its text has changed. A rollback does not reverse it."),
+    example(State, "after", Texts, "[tls]", "Hooks that must have passed with a change before this hook begins to apply it."),
     example(State, "vars", Texts, "[/services/vars.yml]", "Keys of the hook that hold YAML or JSON documents, whose top-level \
         names become variables of the templates. A later document overrides an earlier one. A key with ${host}, the name of \
         the host, may be missing."),
@@ -94,6 +101,8 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
         key: at most at-once of them are changing or broken."),
     example(State, "services", Texts, "[web]", "Services that a turn affects, each by its unit or by the NAME in \
         /services/NAME; [] for none (default: all that the host announces)."),
+    example(State, "min-healthy", Number, "majority", "With rollout, the instances of each service that a turn or a reboot must \
+        leave healthy: a number, or majority (default: 1)."),
     default(State, "withdraw", Switch, "true", "Withdraw the services named in services before the command, and announce them \
         again after verify has passed."),
     default(State, "show-output", Text, "root", "Users who see the output of a failed step on other hosts: root, readers (of the \
@@ -127,6 +136,18 @@ pub(crate) const TEMPLATE_ITEM_KEYS: &[HookKey] = &[
     example(State, "check-dir", Text, "/run/app", "Directory of {{path}}, for a service that watches the directory of dest \
         (default: that of dest)."),
     default(State, "create-dirs", Switch, "false", "Create the missing directories of dest and check-dir, with mode 0755."),
+];
+
+/// The settings that select the kind of an item in `files` that is not a template.
+#[rustfmt::skip]
+pub(crate) const FILE_ITEM_KEYS: &[HookKey] = &[
+    example(State, "copy", Text, "/services/key", "One of the hook's keys, whose bytes are written to dest unchanged. Takes \
+        mode, owner, check, check-dir and create-dirs."),
+    example(State, "copy-dir", Text, "/services/www", "Prefix whose keys are copied to files below dest. Takes mode (of the \
+        files), owner and create-dirs."),
+    example(State, "directory", Switch, "true", "Make dest a directory. Takes mode, owner and create-dirs."),
+    example(State, "link", Text, "../available/app", "Make dest a symbolic link to this path. Takes create-dirs."),
+    example(State, "absent", Switch, "true", "Remove dest. A directory is never removed with its contents."),
 ];
 
 pub(super) fn names(keys: &[HookKey]) -> Vec<&'static str> {

@@ -8,6 +8,7 @@ mod inputs;
 pub(super) mod key_hook;
 pub(super) mod keys;
 pub(super) mod opt_in;
+pub(super) mod path_item;
 pub(super) mod settings;
 pub(super) mod stored;
 pub(super) mod template;

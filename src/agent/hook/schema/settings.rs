@@ -5,8 +5,8 @@ use super::field::{Expected, as_name, as_str, expected, require};
 use crate::agent::hook::subject::{Subject, is_clean};
 use crate::yaml::node::{Node, Value};
 
-/// The settings that are valid only in a hook with `templates`.
-pub(super) const NAMES: [&str; 4] = ["vars", "strict", "check", "drift"];
+/// The settings that are valid only in a hook with `templates` or `files`.
+pub(super) const NAMES: [&str; 5] = ["vars", "strict", "check", "drift", "prune"];
 
 /// The placeholder for the host's name in `vars`.
 pub(crate) const HOST: &str = "${host}";

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
 use super::field::{self, Expected, Reader, as_str, expected, require};
-use super::keys::{TEMPLATE_ITEM_KEYS, names};
+use super::keys::{FILE_ITEM_KEYS, TEMPLATE_ITEM_KEYS, names};
 use crate::agent::hook::subject::{Subject, is_clean};
 use crate::yaml::node::{Node, Value};
 
@@ -12,6 +12,9 @@ use crate::yaml::node::{Node, Value};
 const PATH: &str = "{{path}}";
 
 const SOURCE_KEY: &str = "source-key";
+
+/// The description of a valid source key, for error messages.
+pub(super) const WATCHED: &str = "a key that the hook watches: at or below its `key`, and in v2 without a name that begins with _";
 
 /// The description of a valid template, for error messages.
 const KEYS: &str = "a template with `dest`, one of `source`, `inline` and `source-key`, and perhaps `syntax`, `mode`, `owner`, `check`, `check-dir` and `create-dirs`";
@@ -124,30 +127,38 @@ pub(super) fn resolve_keys(
     node: &Node,
     subjects: &[Subject],
 ) -> Result<(), Expected> {
-    const WHAT: &str = "a key that the hook watches: at or below its `key`, and in v2 without a name that begins with _";
-
     for (template, item) in templates.iter_mut().zip(node.children()) {
-        if let (TemplateText::Key(key), Some(value)) = (&mut template.text, item.get(SOURCE_KEY)) {
-            let resolve =
-                |subject: &Subject| subject.api.to_key(key).filter(|key| subject.has_key(key));
-            *key = (subjects.iter().find_map(resolve)).ok_or_else(|| {
-                Expected::inside(SOURCE_KEY, value, WHAT, &field::describe(value))
-            })?;
-        }
+        resolve_key(template, item, subjects)?;
     }
     Ok(())
 }
 
-fn template(node: &Node) -> Result<Template, Expected> {
-    if !node.is_map() {
-        return expected(KEYS, node);
+pub(super) fn resolve_key(
+    template: &mut Template,
+    item: &Node,
+    subjects: &[Subject],
+) -> Result<(), Expected> {
+    if let (TemplateText::Key(key), Some(value)) = (&mut template.text, item.get(SOURCE_KEY)) {
+        *key = find_watched(key, subjects)
+            .ok_or_else(|| Expected::inside(SOURCE_KEY, value, WATCHED, &field::describe(value)))?;
     }
-    if let Some(key) = node.other_keys(&names(TEMPLATE_ITEM_KEYS)).next() {
+    Ok(())
+}
+
+/// Returns the normalized form of `key`, if the hook watches that key.
+pub(super) fn find_watched(key: &str, subjects: &[Subject]) -> Option<String> {
+    let resolve = |subject: &Subject| subject.api.to_key(key).filter(|key| subject.has_key(key));
+    subjects.iter().find_map(resolve)
+}
+
+/// Rejects the settings of an item that are not `known`, or that have no effect.
+pub(super) fn check_names(node: &Node, known: &[&str], what: &'static str) -> Result<(), Expected> {
+    if let Some(key) = node.other_keys(known).next() {
         let name = field::name_of(key);
         return Err(Expected::inside(
             &name,
             key,
-            KEYS,
+            what,
             &format!("the key `{name}`"),
         ));
     }
@@ -159,6 +170,26 @@ fn template(node: &Node) -> Result<Template, Expected> {
             "no `check`",
         ));
     }
+    Ok(())
+}
+
+pub(super) fn template(node: &Node) -> Result<Template, Expected> {
+    if !node.is_map() {
+        return expected(KEYS, node);
+    }
+    if let Some(key) = FILE_ITEM_KEYS
+        .iter()
+        .find(|key| node.get(key.name).is_some())
+    {
+        let what = "a template (rename `templates` to `files` for other kinds of item)";
+        return Err(Expected::inside(
+            key.name,
+            node,
+            what,
+            &format!("the key `{}`", key.name),
+        ));
+    }
+    check_names(node, &names(TEMPLATE_ITEM_KEYS), KEYS)?;
 
     let dest = optional(node, "dest", dest_path)?;
     Ok(Template {
@@ -198,7 +229,7 @@ fn text(node: &Node) -> Result<TemplateText, Expected> {
     }
 }
 
-fn source_key(node: &Node) -> Result<String, Expected> {
+pub(super) fn source_key(node: &Node) -> Result<String, Expected> {
     const WHAT: &str =
         "a key such as /config/app/app.conf, without //, . or .. in it and without a template";
     let key = as_str(node)
@@ -206,7 +237,11 @@ fn source_key(node: &Node) -> Result<String, Expected> {
     require(key, WHAT, node).map(String::from)
 }
 
-fn optional<T>(mapping: &Node, key: &str, read: Reader<T>) -> Result<Option<T>, Expected> {
+pub(super) fn optional<T>(
+    mapping: &Node,
+    key: &str,
+    read: Reader<T>,
+) -> Result<Option<T>, Expected> {
     let value = mapping.get(key).map(read).transpose();
     value.map_err(|error| Expected {
         below: Some(key.to_owned()),
@@ -224,14 +259,14 @@ fn source(node: &Node) -> Result<PathBuf, Expected> {
     require(path, WHAT, node).map(PathBuf::from)
 }
 
-fn dest_path(value: &Node) -> Result<PathBuf, Expected> {
+pub(super) fn dest_path(value: &Node) -> Result<PathBuf, Expected> {
     const WHAT: &str =
         "an absolute path such as /etc/nginx/nginx.conf, without `..` and without a template";
     let path = as_str(value).filter(|text| is_plain_path(text) && !text.ends_with('/'));
     require(path, WHAT, value).map(PathBuf::from)
 }
 
-fn check_dir(value: &Node) -> Result<PathBuf, Expected> {
+pub(super) fn check_dir(value: &Node) -> Result<PathBuf, Expected> {
     const WHAT: &str = "an absolute path such as /run/app, without `..` and without a template";
     require(
         as_str(value).filter(|text| is_plain_path(text)),
@@ -252,7 +287,7 @@ fn is_plain_path(text: &str) -> bool {
         && !text.contains("{%")
 }
 
-fn mode(value: &Node) -> Result<u32, Expected> {
+pub(super) fn mode(value: &Node) -> Result<u32, Expected> {
     let digits = as_str(value).filter(|text| {
         (3..=4).contains(&text.len()) && text.bytes().all(|byte| (b'0'..=b'7').contains(&byte))
     });
@@ -262,7 +297,7 @@ fn mode(value: &Node) -> Result<u32, Expected> {
     }
 }
 
-fn owner(value: &Node) -> Result<String, Expected> {
+pub(super) fn owner(value: &Node) -> Result<String, Expected> {
     let number = field::as_integer::<u64>(value).map(|number| number.to_string());
     let text = number.or_else(|| as_str(value).map(String::from));
     let text = text.unwrap_or_default();
@@ -281,7 +316,7 @@ fn owner(value: &Node) -> Result<String, Expected> {
     }
 }
 
-fn check(value: &Node) -> Result<Check, Expected> {
+pub(super) fn check(value: &Node) -> Result<Check, Expected> {
     const WHAT: &str =
         "a command with {{path}} for the new file, as a list or as a line for the shell";
     match as_str(value) {

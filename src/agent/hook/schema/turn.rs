@@ -3,12 +3,23 @@
 
 use std::time::Duration;
 
-use super::field::{Expected, as_name, as_str, expected, require};
+use super::field::{Expected, as_integer, as_name, as_str, expected, require};
+use crate::template::quote::is_name;
 use crate::yaml::node::{Node, Value};
 
 /// The maximum number of names in `services`, and the maximum length of each name. The cluster enforces the same limits.
 const SERVICES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 255;
+
+/// The maximum number of hooks in `after`.
+const AFTER_MAX: usize = 16;
+
+/// The `min-healthy` setting: how many instances of a service a turn or a reboot must leave healthy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MinHealthy {
+    Count(u32),
+    Majority,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TurnSettings {
@@ -87,6 +98,38 @@ pub(super) fn services(node: &Node) -> Result<Vec<String>, Expected> {
     names.sort();
     names.dedup();
     Ok(names)
+}
+
+/// Parses the `after` setting, which is the name of a hook or a list of names. Sorts the names.
+pub(super) fn after(node: &Node) -> Result<Vec<String>, Expected> {
+    const NAME: &str = "the name of a hook such as tls, not its key or its file";
+
+    let items: Vec<&Node> = if let Value::List(items) = &node.value {
+        items.iter().collect()
+    } else {
+        vec![node]
+    };
+    if items.len() > AFTER_MAX {
+        return expected("at most 16 names", node);
+    }
+
+    let mut names = Vec::new();
+    for item in items {
+        let name = as_name(item).filter(|name| is_name(name) && name.len() <= NAME_BYTES_MAX);
+        names.push(require(name, NAME, item)?.to_owned());
+    }
+
+    names.sort();
+    names.dedup();
+    Ok(names)
+}
+
+pub(super) fn min_healthy(node: &Node) -> Result<MinHealthy, Expected> {
+    if as_str(node) == Some("majority") {
+        return Ok(MinHealthy::Majority);
+    }
+    let count = as_integer::<u32>(node).filter(|count| *count > 0);
+    require(count, "majority, or a number of instances, 1 or more", node).map(MinHealthy::Count)
 }
 
 pub(super) fn show_output(node: &Node) -> Result<ShowOutput, Expected> {

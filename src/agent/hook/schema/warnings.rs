@@ -92,7 +92,7 @@ impl Hook {
             return None;
         }
 
-        let lacks_rollback = !self.rolls_back && !self.templates.is_empty();
+        let lacks_rollback = !self.rolls_back && self.has_files();
         let (harm, remedy) = match (self.at_once.is_none(), lacks_rollback) {
             (true, true) => (
                 "reaches all hosts at once, and stays there",

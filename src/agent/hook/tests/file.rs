@@ -186,8 +186,8 @@ fn each_problem_has_its_line_and_what_is_expected() {
         [
             "1: `command`: expected a shell command line, or a list of a command and its arguments, found a list",
             "2: `key`: expected a key such as /services, found 7",
-            "3: unknown key `frequency`; expected one of api, check, command, concurrency, debounce, drift, environment, follower, healthy-for, initial, \
-             json, key, on-failure, once, recursive, retry, rollout, services, show-output, strict, templates, timeout, user, vars, verify, \
+            "3: unknown key `frequency`; expected one of after, api, check, command, concurrency, debounce, drift, environment, files, follower, healthy-for, initial, \
+             json, key, min-healthy, on-failure, once, prepare, prune, recursive, retry, rollout, services, show-output, strict, templates, timeout, user, vars, verify, \
              verify-timeout, wait, withdraw",
         ]
     );
@@ -367,6 +367,6 @@ fn an_invalid_setting_of_the_files_names_what_is_expected() {
 
     assert_eq!(
         problems(&format!("{STATE_HOOK}check: [x]")),
-        ["4: `check` needs `templates`"]
+        ["4: `check` needs `templates` or `files`"]
     );
 }

@@ -12,6 +12,9 @@ class Anomaly(Enum):
     GOOD_CHANGE_UNDONE = "good changes undone"
     NEEDLESS_RESTART = "needless restarts"
     FAILED_REQUEST = "failed requests"
+    WRONG_PREPARATION = "late or needless preparations"
+    WRONG_ORDER = "restarts out of order"
+    TOO_FEW_HEALTHY = "restarts below min-healthy"
     STUCK = "stuck jobs or fleets"
     ERROR = "crashes and other errors"
 

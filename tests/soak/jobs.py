@@ -1,4 +1,4 @@
-"""A job of a deployment pipeline: one `etcdctl apply --wait --undo-on-failure`."""
+"""A job of a deployment pipeline: one `etcdctl apply --wait --undo-on-failure`, or one `etcdctl restart`."""
 
 import time
 
@@ -8,6 +8,8 @@ from .journal import start_thread
 
 class Job:
     """A running or finished job. Its output goes to the timeline, but the oracle never reads it."""
+
+    is_restart = False
 
     def __init__(self, site, commit):
         self.site = site
@@ -20,10 +22,14 @@ class Job:
         self.states_at_exit = None
 
         path = site.write_keys_file(commit, self.name)
-        site.journal.note(self.name, f"applies {path.name}")
-        command = [site.etcdctl, *site.client_options, "apply", path.name, "--wait", "--undo-on-failure"]
+        arguments = self.list_arguments(path)
+        site.journal.note(self.name, " ".join(arguments))
+        command = [site.etcdctl, *site.client_options, *arguments]
         self.process = site.journal.start(self.name, *command, cwd=path.parent, is_in_timeline=True)
         start_thread(self.record_exit)
+
+    def list_arguments(self, path):
+        return ["apply", path.name, "--wait", "--undo-on-failure"]
 
     def record_exit(self):
         status = self.process.wait()
@@ -53,3 +59,12 @@ class Job:
 
     def overlaps(self, other):
         return other is not self and other.began < self.ended and self.began < other.ended
+
+
+class RestartJob(Job):
+    """The restart of a service. Its commit has only that service, with the revision that is in force."""
+
+    is_restart = True
+
+    def list_arguments(self, _path):
+        return ["restart", *self.commit]

@@ -5,6 +5,7 @@ from collections import Counter
 from dataclasses import dataclass
 
 from .findings import Anomaly, Finding, Limit
+from .steps import judge_steps
 from .witness import Record
 
 FAILED = 5
@@ -40,6 +41,7 @@ def judge(evidence):
             yield from judge_failure(job, evidence)
     yield from judge_restarts(evidence)
     yield from judge_spread(evidence)
+    yield from judge_steps(evidence)
     yield from judge_requests(evidence.record)
 
 
@@ -66,9 +68,9 @@ def list_differing(commit, states):
 
 
 def describe(instance, states):
-    file, response = states[instance]
-    service = f"serves {response.text} ({response.label})" if response else "is down"
-    return f"{instance} has the file {file} and {service}"
+    file, response, paths, companion_paths = states[instance]
+    service = f"serves {response.text} ({response.label}) with [{response.paths}]" if response else "is down"
+    return f"{instance} has the file {file}, the paths [{paths}] and [{companion_paths}], and {service}"
 
 
 def judge_success(job, evidence):
@@ -134,8 +136,13 @@ def count_needed_restarts(name, evidence):
         is_undone = job.is_bad() or (evidence.disturbance.has_lost_power and job.status == FAILED)
         if revision.defect:
             count += revision.defect.restarts
-        elif revision.to_state() != running.to_state():
+        elif job.is_restart or revision.to_state().response != running.to_state().response:
             count += 2 if is_undone else 1
+
+        # A hook that others come after removes its paths in a further turn.
+        has_successor = any(other.after == name for other in job.commit.values())
+        if has_successor and not revision.defect and revision.paths != running.paths:
+            count += 1
 
         if not is_undone:
             running = revision

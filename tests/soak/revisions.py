@@ -4,6 +4,7 @@ import json
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from .paths import choose_paths, to_directory, to_items, to_listing
 from .services import Response
 from .witness import State
 
@@ -33,6 +34,15 @@ class Revision:
     verb: str | None = None
     command_label: str = "c0"
     verify_label: str = "p0"
+    paths: tuple = ()
+    prunes: bool = False
+    # The paths of the *companion*, a second hook that has only files. It exists only while it has paths.
+    companion_paths: tuple = ()
+    # The label of `prepare`.
+    preparation: str | None = None
+    after: str | None = None
+    at_once: int = 1
+    min_healthy: int | str | None = None
     # These override the settings of the hook.
     settings: dict = field(default_factory=dict)
     defect: Defect | None = None
@@ -40,7 +50,8 @@ class Revision:
     def to_state(self):
         """Return the state of an instance on which this revision is in force."""
         text = f"{self.value} {self.template}"
-        return State(text, Response(text, self.command_label))
+        listing = to_listing(self.paths)
+        return State(text, Response(text, self.command_label, listing), listing, to_listing(self.companion_paths))
 
     def to_keys(self, name, destination, timers):
         prefix = f"/config/{name}"
@@ -54,10 +65,18 @@ class Revision:
         check = "read -r line <{{path}}; case $line in *invalid*) exit 1 ;; esac"
         hook["templates"] = [{"dest": f"{destination}/{name}.conf", "source-key": f"{prefix}/template", "check": check}]
         hook |= timers.hooks[name] | self.settings
-        return {
-            f"/hooks/{name}": {name: f"# {self.comment}\n{json.dumps(hook)}\n"},
-            prefix: {"value": self.value, "template": template, "unused": self.unused},
-        }
+        values = {"value": self.value, "template": template, "unused": self.unused}
+        if self.prunes:
+            items = to_items(self.paths, f"{destination}/{name}.d", f"{prefix}/paths")
+            hook |= {"files": hook.pop("templates") + items, "prune": True}
+            values["paths"] = to_directory(self.paths)
+
+        hooks = {name: f"# {self.comment}\n{json.dumps(hook)}\n"}
+        if self.companion_paths:
+            items = to_items(self.companion_paths, f"{destination}/{name}-companion.d", f"{prefix}/companion")
+            hooks[f"{name}-companion"] = json.dumps({"key": f"{prefix}/companion", "files": items, "prune": True})
+            values["companion"] = to_directory(self.companion_paths)
+        return {f"/hooks/{name}": hooks, prefix: values}
 
     def to_follower_hook(self, prefix):
         return {
@@ -66,14 +85,21 @@ class Revision:
         }
 
     def to_rollout_hook(self, name, prefix):
-        return {
+        hook = {
             "key": prefix,
             "services": [name],
             "command": ["bash", CONTROL, self.verb or "restart", name, self.command_label],
             "verify": ["bash", CONTROL, "verify", name, self.verify_label],
             "on-failure": "rollback",
-            "rollout": {"at-once": 1},
+            "rollout": {"at-once": self.at_once},
         }
+        if self.preparation:
+            hook["prepare"] = ["bash", CONTROL, "prepare", name, self.preparation]
+        if self.after:
+            hook["after"] = [self.after]
+        if self.min_healthy:
+            hook["min-healthy"] = self.min_healthy
+        return hook
 
 
 def to_route_template(service):
@@ -90,6 +116,11 @@ GOOD_EDITS = {
     "comment": lambda n: {"comment": str(n)},
     "unused key": lambda n: {"unused": f"u{n}"},
     "nothing": lambda n: {},
+    "paths": lambda n: {"paths": choose_paths(n), "prunes": True},
+    "prune": lambda n: {"prunes": True},
+    "companion": lambda n: {"companion_paths": choose_paths(n)},
+    "retirement": lambda n: {"companion_paths": ()},
+    "value and prepare": lambda n: {"value": f"v{n}", "preparation": f"r{n}"},
 }
 
 BAD_EDITS = {
@@ -112,7 +143,12 @@ BAD_EDITS = {
     "stopping command": lambda n: {"verb": "stop", "command_label": f"c{n}", "defect": Defect(restarts=1)},
     "failing verify": lambda n: {"settings": {"verify": f"false {n}"}, "defect": Defect(restarts=1)},
     "missing user": lambda n: {"settings": {"user": f"missing-{n}"}, "defect": Defect(restarts=0)},
+    "bad paths": lambda n: GOOD_EDITS["paths"](n) | BAD_EDITS["refused value"](n),
+    "failing prepare": lambda n: {"value": f"v{n}", "preparation": f"refused{n}", "defect": Defect(restarts=0)},
 }
+
+# The kinds of edit that release 0.4.0 does not support.
+NEW_EDITS = {"paths", "prune", "companion", "retirement", "value and prepare", "bad paths", "failing prepare"}
 
 
 def edit(revision, kind, number):

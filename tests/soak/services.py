@@ -10,6 +10,7 @@ from fixture.ports import free_ports
 from fixture.processes import TIMEOUT
 
 from .journal import start_thread
+from .paths import make_folder, read_listing
 
 START_SECONDS = 0.1
 
@@ -19,6 +20,8 @@ class Response(NamedTuple):
 
     text: str
     label: str
+    # The listing of its folder at that time.
+    paths: str
 
 
 class Server:
@@ -65,11 +68,13 @@ class Instance:
         self.witness = witness
         [self.port] = free_ports(1)
         self.file = host.files / f"{name}.conf"
+        self.folder = make_folder(host.files / f"{name}.d")
+        self.companion_folder = make_folder(host.files / f"{name}-companion.d")
         # The announcer checks this file, because a request would cost a second process for each check.
         self.ready_file = host.folder / f"{name}.ready"
 
         self.server = None
-        self.loaded = Response("", "")
+        self.loaded = Response("", "", "")
         self.restarting = threading.Lock()
         # Whether it is down for another reason than a hook's command.
         self.has_died = False
@@ -99,7 +104,7 @@ class Instance:
                 return self.host.is_on
 
             text = self.read_text()
-            self.loaded = Response(text, label or self.loaded.label)
+            self.loaded = Response(text, label or self.loaded.label, read_listing(self.folder, skips_hidden=True))
             is_fatal = any(word in text for word in ("refused", "crash", f"not-on-{self.host.name}"))
             if is_fatal or not self.can_start:
                 self.witness.observe(self, f"cannot start with {text}")
@@ -131,10 +136,16 @@ class Instance:
 
     def restart(self, label):
         with self.restarting:
-            self.witness.count_restart(self)
-            self.stop()
+            with self.witness.changed:
+                self.witness.record_step(self, "restart", label)
+                self.stop()
             time.sleep(START_SECONDS + self.delays.get("restart", 0))
             return self.start(label)
+
+    def prepare(self, label):
+        self.witness.record_step(self, "prepare", label)
+        self.witness.journal.note(self, f"prepares {label}")
+        return "refused" not in label
 
     def verify(self, _label):
         time.sleep(self.delays.get("verify", 0))
@@ -159,7 +170,7 @@ class Balancer(Instance):
                 return False
 
             self.start(label)
-            self.loaded = Response(text, label)
+            self.loaded = self.loaded._replace(text=text, label=label)
             rows = [line.split() for line in lines if line]
             self.routes = {name: [int(port) for port in ports] for name, *ports in rows}
             routed = " ".join(str(instance) for instance in self.witness.instances if self.has_route(instance))

@@ -13,6 +13,7 @@ from fixture.processes import TIMEOUT, run, wait_for
 
 from .hosts import SoakHost
 from .jobs import Job
+from .paths import Directory
 from .revisions import BALANCER, Revision
 from .services import Balancer, Instance
 from .witness import Witness
@@ -119,9 +120,21 @@ class Site:
             keys |= revision.to_keys(name, self.destination, self.timers)
 
         path = self.disks / "checkouts" / checkout / f"{'-'.join(sorted(commit))}.yaml"
+        shutil.rmtree(path.parent, ignore_errors=True)
         # The history names a file by its path in the repository, which is the same in each checkout.
-        (path.parent / ".git").mkdir(parents=True, exist_ok=True)
-        path.write_text(json.dumps({"api": self.api, "keys": keys}, indent=2))
+        (path.parent / ".git").mkdir(parents=True)
+
+        lines = [f"api: {self.api}", "keys:"]
+        for prefix, values in keys.items():
+            lines.append(f"  {prefix}:")
+            for key, value in values.items():
+                if not isinstance(value, Directory):
+                    lines.append(f"    {key}: {json.dumps(value)}")
+                elif value.files:
+                    folder = f"{prefix[1:]}/{key}"
+                    value.write(path.parent / folder)
+                    lines.append(f"    {key}: !dir {folder}")
+        path.write_text("\n".join(lines) + "\n")
         return path
 
     def ctl(self, *arguments):

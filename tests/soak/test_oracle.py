@@ -1,14 +1,16 @@
 """The oracle reports each broken promise, and accepts a limit only after the fault that explains it."""
 
 from collections import Counter, namedtuple
+from dataclasses import replace
 
 import pytest
 
 from .findings import Anomaly, Limit
 from .jobs import Job
 from .oracle import Disturbance, Evidence, judge, list_allowed_commits
+from .paths import FOREIGN, OwnedPath, make_folder, read_listing, to_listing
 from .revisions import Revision, edit
-from .witness import FailedRequest, Record
+from .witness import FailedRequest, Record, Step
 
 Instance = namedtuple("Instance", "name host")
 W1, W2 = Instance("web", "w1"), Instance("web", "w2")
@@ -17,6 +19,8 @@ OLD = Revision()
 NEW = edit(OLD, "value", 1)
 BAD = edit(OLD, "crashing value", 2)
 NEW_COMMAND = edit(OLD, "command", 3)
+NEW_PATHS = edit(OLD, "paths", 4)
+COMPANION = edit(OLD, "companion", 5)
 
 NO_FAULT = Disturbance()
 
@@ -34,7 +38,8 @@ class FinishedJob(Job):
 
 
 def list_kinds(*jobs, disturbance=NO_FAULT, **record):
-    return [finding.kind for finding in judge(Evidence({"web": OLD}, jobs, disturbance, Record(**record)))]
+    evidence = Evidence({"web": OLD, "api": NEW_PATHS}, jobs, disturbance, Record(**record))
+    return [finding.kind for finding in judge(evidence)]
 
 
 @pytest.mark.parametrize(
@@ -44,6 +49,8 @@ def list_kinds(*jobs, disturbance=NO_FAULT, **record):
         (NEW, 0, (NEW, OLD), False),
         (NEW, 5, (NEW, NEW), False),
         (NEW_COMMAND, 0, (OLD, OLD), False),
+        (OLD, 0, (OLD, NEW_PATHS), False),
+        (OLD, 0, (OLD, COMPANION), False),
         (BAD, 5, (OLD, OLD), True),
         (BAD, 5, (BAD, OLD), False),
         (BAD, 0, (OLD, OLD), False),
@@ -90,3 +97,58 @@ def test_a_bad_revision_must_stop_at_the_canary():
 def test_only_a_death_excuses_a_failed_request():
     assert list_kinds(failed_requests=[FailedRequest("w1", follows_death=True)]) == [Limit.DETECTION_DELAY]
     assert list_kinds(failed_requests=[FailedRequest("w1", follows_death=False)]) == [Anomaly.FAILED_REQUEST]
+
+
+def make_step(verb, label="c0", own=OLD, others=()):
+    return Step(W1, verb, label, 1, {W1: own.to_state(), **dict(others)})
+
+
+def test_a_listing_shows_each_difference_of_a_folder(tmp_path):
+    folder = make_folder(tmp_path / "web.d")
+    (folder / FOREIGN).chmod(0o644)
+    (folder / "a").touch(0o600)
+    (folder / "b").symlink_to("a")
+    paths = [OwnedPath("a", "copy", b"", 0o600), OwnedPath("b", "link", b"a"), OwnedPath("c", "absent")]
+    seen = [read_listing(folder)]
+    assert seen == [to_listing(paths)]
+
+    file = folder / "a"
+    for damage in lambda: file.chmod(0o644), lambda: file.write_text("x"), (folder / "c").mkdir, (folder / FOREIGN).unlink:
+        damage()
+        assert read_listing(folder) not in seen
+        seen.append(read_listing(folder))
+
+
+def test_only_a_new_preparation_runs_once_before_the_files_change():
+    revision = edit(OLD, "value and prepare", 6)
+    job = FinishedJob(revision, 0, (revision, revision))
+    timely, late, earlier = make_step("prepare", "r6"), make_step("prepare", "r6", revision), make_step("prepare", "r1")
+    restart = make_step("restart", own=revision)
+
+    assert list_kinds(job, steps=[timely, restart]) == []
+    for steps in [restart], [late, restart], [timely, timely, restart], [timely, restart, earlier]:
+        assert list_kinds(job, steps=steps) == [Anomaly.WRONG_PREPARATION]
+
+
+def test_a_later_service_needs_the_change_and_the_old_paths_of_the_earlier_one():
+    job = FinishedJob(replace(NEW, after="api"), 0, (NEW, NEW))
+    job.commit["api"] = NEW
+    unpruned = replace(NEW, paths=NEW_PATHS.paths)
+    for api, kinds in (unpruned, []), (NEW_PATHS, [Anomaly.WRONG_ORDER]), (NEW, [Anomaly.WRONG_ORDER]):
+        assert list_kinds(job, steps=[make_step("restart", others={Instance("api", "w2"): api.to_state()})]) == kinds
+
+
+def test_a_restart_must_leave_the_majority_running():
+    job = FinishedJob(replace(NEW, min_healthy="majority"), 0, (NEW, NEW))
+    running = OLD.to_state()
+    for third, kinds in (running, []), (running._replace(response=None), [Anomaly.TOO_FEW_HEALTHY]):
+        step = make_step("restart", others={W2: running, Instance("web", "w3"): third})
+        assert list_kinds(job, steps=[step]) == kinds
+
+
+def test_a_requested_restart_must_reach_each_host_before_the_exit():
+    job = FinishedJob(OLD, 0, (OLD, OLD))
+    job.is_restart = True
+    first = make_step("restart")
+    assert list_kinds(job, steps=[first, first._replace(instance=W2)]) == []
+    assert list_kinds(job, steps=[first, first._replace(instance=W2, time=11)]) == [Anomaly.FALSE_STATUS]

@@ -8,7 +8,7 @@ from dataclasses import replace
 from . import oracle
 from .findings import Anomaly, Finding, Stuck
 from .jobs import Job
-from .revisions import SERVICES, edit
+from .revisions import NEW_EDITS, SERVICES, edit
 
 
 class AnomalyFound(Exception):
@@ -16,9 +16,10 @@ class AnomalyFound(Exception):
 
 
 class Trial:
-    def __init__(self, site, random):
+    def __init__(self, site, random, has_old_settings):
         self.site = site
         self.random = random
+        self.excluded_edits = NEW_EDITS if has_old_settings else ()
         # The service that the scenario changes, unless it names another.
         self.service = random.choice(SERVICES)
         self.edits = []
@@ -33,16 +34,16 @@ class Trial:
         """Return a commit with one of these kinds of edit. It has all services of `base`, or else only that service."""
         service = service or self.service
         base = base or {service: self.site.current[service]}
-        kind = self.random.choice(kinds)
+        kind = self.random.choice([kind for kind in kinds if kind not in self.excluded_edits])
         self.edits.append(f"{service}: {kind}")
         return base | {service: edit(base[service], kind, next(self.site.numbers))}
 
-    def start_job(self, commit):
-        self.jobs.append(Job(self.site, commit))
+    def start_job(self, commit, kind=Job):
+        self.jobs.append(kind(self.site, commit))
         self.totals["changes"] += 1
         return self.jobs[-1]
 
-    def start_rollout(self, commit, events=None):
+    def start_rollout(self, commit, events=None, kind=Job):
         """Start a job, and return it at a random point of its rollout, or after this number of events.
 
         A turn has four events: the withdrawal, the stop, the start and the return. The first proves that the job has
@@ -53,7 +54,7 @@ class Trial:
         delay = 0 if events else self.random.choice([0, self.random.random()])
         target = witness.record.events + (events or self.random.randint(1, 3 if is_bad else 7))
         restarts = witness.record.restarts.total()
-        job = self.start_job(commit)
+        job = self.start_job(commit, kind)
 
         def has_begun():
             # A reload of the balancer that removes no backend may be left over from an earlier fault.

@@ -6,6 +6,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from .paths import read_listing
 from .services import Response, send_request
 
 # The events that can prolong one wait. Further ones are taken for a restart loop.
@@ -13,10 +14,22 @@ MAX_EVENTS = 30
 
 
 class State(NamedTuple):
-    """The first line of an instance's file, and its response if it runs."""
+    """The first line of an instance's file, its response if it runs, and the listings of its two folders."""
 
     file: str
     response: Response | None
+    paths: str
+    companion_paths: str
+
+
+class Step(NamedTuple):
+    """A restart or a preparation, with the states of all instances when it began."""
+
+    instance: object
+    verb: str
+    label: str
+    time: float
+    states: dict
 
 
 class FailedRequest(NamedTuple):
@@ -33,6 +46,7 @@ class Record:
     requests: int = 0
     failed_requests: list = field(default_factory=list)
     restarts: Counter = field(default_factory=Counter)
+    steps: list = field(default_factory=list)
     # The time of each first response, by instance and response.
     first_responses: dict = field(default_factory=dict)
     # The names of the services of which an instance has died.
@@ -80,13 +94,15 @@ class Witness:
         self.journal.note("client", f"failed request to {request.target}")
         self.record.failed_requests.append(request)
 
-    def count_restart(self, instance):
+    def record_step(self, instance, verb, label):
         with self.changed:
-            self.record.restarts[instance] += 1
+            self.record.steps.append(Step(instance, verb, label, time.monotonic(), self.read_states()))
+            if verb == "restart":
+                self.record.restarts[instance] += 1
 
     def read_states(self):
         with self.changed:
-            return {instance: State(instance.read_text(), send_request(instance.port)) for instance in self.instances}
+            return {instance: read_state(instance) for instance in self.instances}
 
     def list_unrouted(self):
         backends = [instance for instance in self.instances if instance is not self.balancer]
@@ -114,3 +130,8 @@ class Witness:
                 # A file can change without an event.
                 self.changed.wait(1)
         return True
+
+
+def read_state(instance):
+    listings = read_listing(instance.folder), read_listing(instance.companion_folder)
+    return State(instance.read_text(), send_request(instance.port), *listings)

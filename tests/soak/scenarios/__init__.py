@@ -2,10 +2,15 @@
 
 import random
 
-from . import faults, overlapping, plain
+from . import faults, overlapping, plain, settings
 
-# Each group gets a third of the changes, and maps its scenarios to their weights.
-GROUPS = {"plain": plain.WEIGHTS, "faults": faults.WEIGHTS, "overlapping": overlapping.WEIGHTS}
+# Each group gets an equal share of the changes, and maps its scenarios to their weights.
+GROUPS = {
+    "plain": plain.WEIGHTS,
+    "faults": faults.WEIGHTS,
+    "overlapping": overlapping.WEIGHTS,
+    "settings": settings.WEIGHTS,
+}
 GROUP_OF = {scenario: group for group, weights in GROUPS.items() for scenario in weights}
 
 # Consecutive seeds begin with these in turn, so that even a short run has each of the most delicate cases.
@@ -27,7 +32,7 @@ def deal(weights, dice):
         yield from deck
 
 
-def plan(seed, changes, selected):
+def plan(seed, changes, selected, has_old_settings):
     """Yield scenarios without end. The caller counts the changes of each group in `changes`."""
     dice = random.Random(seed)
     if selected:
@@ -35,5 +40,11 @@ def plan(seed, changes, selected):
 
     yield OPENINGS[seed % len(OPENINGS)]
     decks = {group: deal(weights, dice) for group, weights in GROUPS.items()}
+    if has_old_settings:
+        del decks["settings"]
+    else:
+        # Consecutive seeds continue with these in turn, so that a short run also uses each setting.
+        yield list(settings.WEIGHTS)[seed % len(settings.WEIGHTS)]
+
     while True:
-        yield next(decks[min(GROUPS, key=lambda group: changes[group])])
+        yield next(decks[min(decks, key=lambda group: changes[group])])

@@ -7,8 +7,8 @@ from fixture.processes import TIMEOUT
 from ..hosts import DAEMON, HOOKS
 from ..oracle import Disturbance
 
-GOOD = ("value", "value", "template", "value and command")
-BAD = ("crashing value", "refused value", "refused value", "value and missing command")
+GOOD = ("value", "value", "template", "value and command", "paths", "value and prepare")
+BAD = ("crashing value", "refused value", "refused value", "value and missing command", "bad paths")
 
 # A host is silent 10 s after its last report, which may be some seconds old when the fault begins.
 SILENT_AFTER = 5

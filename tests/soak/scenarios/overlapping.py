@@ -4,8 +4,8 @@ import signal
 
 from ..revisions import SERVICES
 
-GOOD = ("value", "value", "template", "value and command")
-BAD = ("crashing value", "refused value", "refused value", "short-lived value", "value and missing command")
+GOOD = ("value", "value", "template", "value and command", "paths", "value and prepare")
+BAD = ("crashing value", "refused value", "refused value", "short-lived value", "value and missing command", "bad paths")
 
 
 def overlap(trial, first, second, cancel_chance=0.4):

@@ -263,3 +263,48 @@ def test_an_upgrade_during_a_halt_runs_no_command_and_ends_no_halt(programs, pro
         member.ctl("undo", str(latest_ids[f"{hook} is bad"]), "--wait")
     assert list_halts(read_rollouts(member)) == {}
     assert sorted(commands.read_text().splitlines()) == ["w1 paused third", "w2 paused third"]
+
+
+def identify_files(folder):
+    """Return the content of each rendered file, and what would show that it was written again."""
+    paths = folder.glob("w?.root/lib/*.conf")
+    return {path: (path.read_text(), path.stat().st_ino, path.stat().st_mtime_ns) for path in paths}
+
+
+def test_neither_an_upgrade_nor_prune_removes_a_file_or_runs_a_command(programs, processes):
+    fleet = unpack(programs, processes, RELEASES["0.4.0"], "halted")
+    folder = fleet.folder
+    commands = folder / "commands"
+    commands.touch()
+    files = identify_files(folder)
+    assert len(files) == 8
+
+    member = start_member(fleet)
+    raise_version(member)
+    for host in ("w1", "w2"):
+        fleet.restart_worker(Host(fleet, host), None).wait_until_served()
+        start_on(fleet, host, "hook", "run", "--all", "--dir", "hooks.d")
+    wait_for(lambda: member.ctl("host", "list").count("rolled back") == 3, "the hooks report")
+
+    # Return to the keys whose files the hosts have.
+    latest_ids = {change.get("message"): change["id"] for change in reversed(read_json(member, "/v2/history")["changes"])}
+    for message in ("paused is third", "local is bad", "stored is bad", "edited is bad"):
+        member.ctl("undo", str(latest_ids[message]), "--wait")
+    member.ctl("rollout", "unpause", "/config/paused")
+    assert (identify_files(folder), commands.read_text()) == (files, "")
+
+    hooks = {name: member.ctl("get", f"/hooks/all/{name}") + "prune: true\n" for name in ("stored", "edited", "paused")}
+
+    def apply_hooks():
+        (folder / "hooks.yaml").write_text(json.dumps({"keys": {"/hooks/all": hooks}}))
+        member.ctl("apply", folder / "hooks.yaml", "--wait")
+        assert (identify_files(folder), commands.read_text()) == (files, "")
+
+    apply_hooks()
+
+    hooks["stored"] = hooks["stored"].replace("templates:", "files:") + "after: [edited]\n"
+    apply_hooks()
+
+    # 0.4.0 has not recorded whether a file existed before its hook, so even a retirement must leave the file.
+    del hooks["paused"]
+    apply_hooks()

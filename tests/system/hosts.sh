@@ -64,12 +64,12 @@ hosts_derive() (
   echo "$base"
 )
 
-# hosts_cloud_base: the same with cloud-init, nginx, HAProxy and needrestart. cloud-init reads local seeds only.
+# hosts_cloud_base: the same with cloud-init, nginx, HAProxy, needrestart and sudo. cloud-init reads local seeds only.
 hosts_cloud_base() {
-  hosts_derive cloud-3 "systemctl disable nginx haproxy; cd /srv; apt-get download libgcc-s1
+  hosts_derive cloud-4 "systemctl disable nginx haproxy; cd /srv; apt-get download libgcc-s1
     printf '%s\n' 'datasource_list: [NoCloud]' 'network: {config: disabled}' 'cloud_init_modules: [write-files]' \
       'cloud_config_modules: [runcmd]' 'cloud_final_modules: [scripts-user]' >/etc/cloud/cloud.cfg.d/99-test.cfg" \
-    cloud-init nginx-light haproxy needrestart
+    cloud-init nginx-light haproxy needrestart sudo
 }
 
 # hosts_etcd_base: the same with Debian's etcd, Patroni, PostgreSQL and rpm. Since hosts have no network, apt gets etcd's

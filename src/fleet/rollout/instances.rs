@@ -1,11 +1,31 @@
 //! Grouping of announced keys into services. Keys here may be v2 or v3, and have no leading slash.
 
+use serde::{Deserialize, Serialize};
+
 /// The maximum number of announced keys tracked per host, and of watched keys per hook.
 pub(super) const KEYS_MAX: usize = 64;
 
 /// A function that takes a directory, and lists the keys below it that have a TTL or a lease. The
 /// directory must end with a slash.
 pub(crate) type ListAnnounced<'a> = &'a dyn Fn(&str) -> Vec<String>;
+
+/// A hook's `min-healthy`: the instances of each affected service that must stay healthy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum MinHealthy {
+    Count(u32),
+    Majority,
+}
+
+impl MinHealthy {
+    /// Returns the minimum for a service that has `expected` instances, healthy or not.
+    pub(crate) fn to_count(self, expected: usize) -> usize {
+        match self {
+            Self::Count(count) => usize::try_from(count).unwrap_or(usize::MAX),
+            Self::Majority => expected / 2 + 1,
+        }
+    }
+}
 
 /// A key pattern that matches all instances of one service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -45,7 +45,9 @@ mod view;
 
 pub(crate) use change::{Change, FleetRequest, REASON_MAX, Refusal};
 pub(crate) use change_queue::{ChangeQueue, ChangeQueueQuery, OpenChange, OpenState, QueuedJob};
-pub(crate) use instances::{ListAnnounced, is_same_service, matches_service_name, to_service_keys};
+pub(crate) use instances::{
+    ListAnnounced, MinHealthy, is_same_service, matches_service_name, to_service_keys,
+};
 pub(crate) use outcome::{
     AutomaticUndo, ChangeOutcome, ChangeProgress, HookResult, HookStage, ListedChange,
     ProgressQuery, Supersession, Suspect,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Group, View};
+use super::{Group, MinHealthy, View};
 use crate::api::Api;
 
 /// The maximum size of a failed command's reported output, in bytes.
@@ -49,6 +49,8 @@ pub(crate) struct HookFacts {
     /// The hook's `services` setting. `None` means that the hook affects every service on its host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) affected: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) min_healthy: Option<MinHealthy>,
     /// Whether `verify` was already failing before the change. The leader uses this to avoid
     /// blaming the change for an existing fault.
     ///

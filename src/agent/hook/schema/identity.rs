@@ -14,9 +14,10 @@ use super::file::Hook;
 use super::path_item::{PathItem, PathKind};
 use super::settings::{FileSettings, OnDrift, VarsKey};
 use super::template::{Check, Syntax, Template, TemplateText};
-use super::turn::{MinHealthy, ShowOutput, TurnSettings};
+use super::turn::{ShowOutput, TurnSettings};
 use crate::agent::hook::reconcile::Wait;
 use crate::agent::hook::subject::Api;
+use crate::fleet::rollout::MinHealthy;
 
 impl Hook {
     /// Returns the text whose digest identifies this hook's settings.

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use super::field::{Expected, as_integer, as_name, as_str, expected, require};
+use crate::fleet::rollout::MinHealthy;
 use crate::template::quote::is_name;
 use crate::yaml::node::{Node, Value};
 
@@ -13,13 +14,6 @@ const NAME_BYTES_MAX: usize = 255;
 
 /// The maximum number of hooks in `after`.
 const AFTER_MAX: usize = 16;
-
-/// The `min-healthy` setting: how many instances of a service a turn or a reboot must leave healthy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MinHealthy {
-    Count(u32),
-    Majority,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TurnSettings {

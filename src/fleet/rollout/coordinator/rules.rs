@@ -4,7 +4,7 @@
 /// A rollout safety rule. Code that enforces a rule calls [`Rule::applies`], so searching for the variant finds that code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// Rule 1: the last healthy instance of a redundant service stays up.
+    /// Rule 1: the last healthy instance of a redundant service stays up, or its `min-healthy`.
     LastInstance,
     /// Rule 2: hosts whose services are already down take their turns first. A failure on such a
     /// host is not blamed on the change.

@@ -160,6 +160,7 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         keys: facts.keys.clone(),
         source_keys: facts.source_keys.clone(),
         services: facts.affected.clone(),
+        min_healthy: facts.min_healthy,
         is_new: is_new || facts.has_never_passed,
         is_edited: facts.is_edited,
     };

@@ -19,7 +19,9 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use super::host::{ServiceInstance, Ticket};
-use crate::fleet::rollout::{Group, KeyScope, Phase, StepTrust, View, matches_service_name};
+use crate::fleet::rollout::{
+    Group, KeyScope, MinHealthy, Phase, StepTrust, View, matches_service_name,
+};
 
 /// The number of times that a failing host may retry before the other hosts stop waiting for it.
 /// The failing host may keep retrying after that.
@@ -104,6 +106,8 @@ pub(crate) struct HookSettings {
     pub(crate) source_keys: Vec<String>,
     /// The hook's `services` setting. `None` means that the hook affects every service on its host.
     pub(crate) services: Option<Vec<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) min_healthy: Option<MinHealthy>,
     /// Whether the hook has never succeeded on this host.
     pub(crate) is_new: bool,
     /// Whether the hook has an untried local edit, or `None` if the step does not say.

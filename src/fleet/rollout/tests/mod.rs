@@ -5,6 +5,7 @@ mod followers;
 mod halts;
 mod health;
 pub(crate) mod key_log;
+mod minimum;
 mod outcomes;
 mod queue;
 mod repetition;

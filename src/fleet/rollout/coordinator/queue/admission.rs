@@ -145,10 +145,11 @@ fn update_ticket(
 
 impl<'a> Queue<'a> {
     /// Decides whether an operator may drain `host` now. Unless it is forced, the drain must wait
-    /// in two cases:
+    /// in these cases:
     ///
     /// - A load balancer's hook is failing or away, so traffic could keep going to `host`.
     /// - `host` has the last healthy instance of a service, and another instance will soon be back.
+    /// - A service would fall below its `min-healthy`.
     pub(crate) fn check_drain(&self, host: &'a str, is_forced: bool) -> Answer {
         let planned = Disruption::of_host(host, DisruptionKind::Drained);
         let others: Vec<_> = self
@@ -164,7 +165,7 @@ impl<'a> Queue<'a> {
 
         let blocker = self.safety.check_followers(&planned, &others).or_else(|| {
             self.safety
-                .list_last_instances(&planned, &others)
+                .list_shortages(&planned, &others)
                 .max_by_key(|blocker| self.delays_drain(host, blocker))
         });
         let Some(blocker) = blocker else {
@@ -193,7 +194,13 @@ impl<'a> Queue<'a> {
     /// Returns whether a drain of `host` must wait for `blocker` to clear. If not, the drain
     /// proceeds with a warning.
     fn delays_drain(&self, host: &str, blocker: &Blocker) -> bool {
-        let Blocker::LastInstance { cause, health, .. } = blocker else {
+        let Blocker::LastInstance {
+            cause,
+            health,
+            shortage: None,
+            ..
+        } = blocker
+        else {
             return true;
         };
 
@@ -218,7 +225,7 @@ impl<'a> Queue<'a> {
     fn list_substitutes(&self, planned: &Disruption<'a>) -> Vec<String> {
         self.safety
             .list_at_risk(planned)
-            .filter_map(|(key, _)| self.safety.find_substitute(planned, key, &self.disruptions))
+            .flat_map(|(key, _)| self.safety.list_required(planned, key, &self.disruptions))
             .collect()
     }
 

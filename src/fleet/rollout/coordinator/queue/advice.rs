@@ -129,7 +129,9 @@ impl Queue<'_> {
     /// are reported separately.
     fn is_stuck(&self, blocker: &Blocker, group: Option<&Group>) -> bool {
         match blocker {
-            Blocker::FailingFollower { .. } | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,
+            Blocker::ImpossibleMinimum { .. }
+            | Blocker::FailingFollower { .. }
+            | Blocker::Obstacle(Obstacle::Recursive { .. }) => true,
             Blocker::LastListed { returning, .. } => returning.as_ref().is_none_or(|host| {
                 let is_settling = self
                     .state
@@ -248,6 +250,15 @@ impl Queue<'_> {
 /// Describes the harm of overriding `blocker`, or returns `None` if it cannot be overridden.
 fn describe_consequence(blocker: &Blocker) -> Option<String> {
     match blocker {
+        Blocker::LastInstance {
+            service,
+            shortage: Some(shortage),
+            ..
+        }
+        | Blocker::ImpossibleMinimum { service, shortage } => Some(format!(
+            "leaves {} of {} instances of {service} healthy",
+            shortage.remaining, shortage.expected
+        )),
         Blocker::LastInstance { service, .. } => {
             Some(format!("takes down the last healthy instance of {service}"))
         }

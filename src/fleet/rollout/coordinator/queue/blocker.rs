@@ -12,7 +12,7 @@ pub(super) enum Blocker {
     /// A reason such as a halt or another host's turn. Older clients understand only this kind of
     /// reason.
     Obstacle(Obstacle),
-    /// The waiting host has the last healthy instance of `service`, and so must not go down.
+    /// The waiting host has one of the last healthy instances of `service`, and so must not go down.
     LastInstance {
         service: String,
         /// Another host, whose instance of `service` is unavailable.
@@ -21,6 +21,13 @@ pub(super) enum Blocker {
         health: Health,
         /// The turn, drain or reboot that made the instance unavailable, if any.
         cause: Option<OutCause>,
+        /// The `min-healthy` that is not met, or `None` for the default of one instance.
+        shortage: Option<Shortage>,
+    },
+    /// `service` could not spare the waiting host even if all its instances were healthy.
+    ImpossibleMinimum {
+        service: String,
+        shortage: Shortage,
     },
     /// It is not yet known whether `service` is redundant. Several hosts announce it, but until
     /// their next health checks, one announcement could be left over from a failover.
@@ -63,6 +70,15 @@ pub(super) enum Blocker {
     Paused,
 }
 
+/// The numbers of a service's instances, if too few would remain for the `min-healthy` of `hook`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Shortage {
+    pub(super) hook: String,
+    pub(super) required: usize,
+    pub(super) remaining: usize,
+    pub(super) expected: usize,
+}
+
 impl Blocker {
     /// Returns the host that causes the wait, if any.
     pub(super) fn host(&self) -> Option<&str> {
@@ -78,9 +94,11 @@ impl Blocker {
             Self::FailingFollower { follower, .. }
             | Self::AbsentFollower { follower, .. }
             | Self::LastListed { follower, .. } => Some(&follower.host),
-            Self::UnknownRedundancy { .. } | Self::SetAside(_) | Self::NewLeader | Self::Paused => {
-                None
-            }
+            Self::ImpossibleMinimum { .. }
+            | Self::UnknownRedundancy { .. }
+            | Self::SetAside(_)
+            | Self::NewLeader
+            | Self::Paused => None,
         }
     }
 
@@ -95,6 +113,10 @@ impl Blocker {
             Self::Obstacle(Obstacle::Rebooting) => "rebooting",
             Self::Obstacle(Obstacle::Out { .. }) => "out",
             Self::Obstacle(Obstacle::Drained) => "drained",
+            Self::LastInstance {
+                shortage: Some(_), ..
+            }
+            | Self::ImpossibleMinimum { .. } => "min-healthy",
             Self::Obstacle(Obstacle::LastInstance { .. }) | Self::LastInstance { .. } => {
                 "last-instance"
             }
@@ -118,6 +140,7 @@ impl Blocker {
             service,
             host,
             cause: Some(cause),
+            shortage: None,
             ..
         } = self
         {
@@ -141,6 +164,28 @@ impl fmt::Display for Blocker {
             Self::Obstacle(obstacle) => obstacle.fmt(f),
 
             Self::LastInstance {
+                service,
+                host,
+                health,
+                cause,
+                shortage: Some(shortage),
+            } => {
+                match cause {
+                    Some(cause) => write!(f, "{host} {cause}")?,
+                    None => f.write_str(&describe_health(host, "the instance", *health))?,
+                }
+                write!(
+                    f,
+                    ", and {service} must keep {} of {} instances healthy (`min-healthy` of the hook {})",
+                    shortage.required, shortage.expected, shortage.hook
+                )
+            }
+            Self::ImpossibleMinimum { service, shortage } => write!(
+                f,
+                "{service} must keep {} instances healthy, but has only {}; add instances, or lower `min-healthy` in the hook {}",
+                shortage.required, shortage.expected, shortage.hook
+            ),
+            Self::LastInstance {
                 host,
                 cause: Some(_),
                 ..
@@ -150,6 +195,7 @@ impl fmt::Display for Blocker {
                 host,
                 health,
                 cause: None,
+                shortage: None,
             } => {
                 write!(
                     f,

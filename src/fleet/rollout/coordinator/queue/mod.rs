@@ -5,6 +5,7 @@
 //!
 //! - `disruption` lists what may be keeping services down.
 //! - `safety` decides whether a request may begin despite those disruptions.
+//! - `shortage` keeps as many instances of a service healthy as `minimum` requires.
 //! - `followers` blocks a withdrawal that a load balancer's hook cannot apply.
 //! - `losses` blocks a change while a service is down on a host that has applied the change.
 //! - `admission` updates the queue when a request is granted.
@@ -21,7 +22,9 @@ mod blocker;
 mod disruption;
 mod followers;
 mod losses;
+mod minimum;
 mod safety;
+mod shortage;
 
 use std::collections::BTreeMap;
 
@@ -161,13 +164,20 @@ impl<'a> Queue<'a> {
             .find(|disruption| disruption.host == host && disruption.group() == group)?;
         let participant = turn.hook?.participant;
 
+        // The host asks again after its withdrawal, and so learns of a peer that has died meanwhile.
+        let is_overridden = participant.is_overridden(&participant.view);
         let replaceable = self
             .state
             .affected_instances(host, &participant.hook)
-            .filter(|(key, _)| {
-                self.safety
-                    .find_substitute(turn, key, &self.disruptions)
-                    .is_some()
+            .filter(|(key, instance)| {
+                let others = &self.disruptions;
+                let can_be_spared = is_overridden
+                    || !instance.health.may_be_working()
+                    || self
+                        .safety
+                        .check_instance(turn, key, instance, others)
+                        .is_none();
+                can_be_spared && self.safety.find_substitute(turn, key, others).is_some()
             })
             .map(|(key, _)| key.clone());
         Some(TurnTerms {
@@ -177,7 +187,7 @@ impl<'a> Queue<'a> {
                 Availability::Degraded => true,
                 Availability::Down => participant.hook.services.is_none(),
             },
-            is_overridden: participant.is_overridden(&participant.view),
+            is_overridden,
         })
     }
 

@@ -2,9 +2,11 @@
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use super::blocker::Blocker;
 use super::disruption::{Disruption, DisruptionKind, Hook, Waiter};
+use super::minimum::Minimums;
 use crate::fleet::rollout::coordinator::redundancy::{Member, Services, group_by_service};
 use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::instances::ServicePattern;
@@ -20,7 +22,8 @@ pub(super) struct Safety<'a> {
     pub(super) state: &'a FleetState,
     list_announced: ListAnnounced<'a>,
     /// The results of `list_announced`, by directory.
-    listings: RefCell<BTreeMap<&'a str, Vec<String>>>,
+    listings: RefCell<BTreeMap<&'a str, Rc<[String]>>>,
+    pub(super) minimums: Minimums<'a>,
     services: OnceCell<Services<'a>>,
     /// The instances in `services`, indexed by their announced keys. Several hosts may share a key.
     owners: OnceCell<BTreeMap<&'a str, Vec<Member<'a>>>>,
@@ -37,6 +40,7 @@ impl<'a> Safety<'a> {
             state,
             list_announced,
             listings: RefCell::default(),
+            minimums: Minimums::default(),
             services: OnceCell::new(),
             owners: OnceCell::new(),
             absent_followers: OnceCell::new(),
@@ -141,7 +145,7 @@ impl<'a> Safety<'a> {
             return None;
         }
 
-        self.list_last_instances(&waiter.planned, others)
+        self.list_shortages(&waiter.planned, others)
             .find(|blocker| {
                 others
                     .iter()
@@ -177,13 +181,13 @@ impl<'a> Safety<'a> {
             other.kind == DisruptionKind::PausedTurn
                 && participant.is_some_and(Participant::is_broken)
         };
-        let has_last_instance = |service: ServicePattern<'a>| {
-            let mut passing = self
+        let is_indispensable = |service: ServicePattern<'a>| {
+            let (own, rest): (Vec<Member<'a>>, Vec<Member<'a>>) = self
                 .list_peers(planned, service)
                 .filter(|peer| peer.instance.health.is_passing())
                 .filter(|peer| peer.host == other.host || !is_broken(peer.host))
-                .peekable();
-            passing.peek().is_some() && passing.all(|peer| peer.host == other.host)
+                .partition(|peer| peer.host == other.host);
+            !own.is_empty() && rest.len() < self.count_required(other, service)
         };
         let mut failed_services = self
             .state
@@ -193,7 +197,7 @@ impl<'a> Safety<'a> {
                 has_failed && planned.affects(key, instance)
             })
             .filter_map(|(key, _)| ServicePattern::of(key, planned.host));
-        is_paused_by_loss || failed_services.any(has_last_instance)
+        is_paused_by_loss || failed_services.any(is_indispensable)
     }
 
     /// Returns a blocker if granting the request `waiter` would put more hosts out of service than
@@ -294,76 +298,6 @@ impl<'a> Safety<'a> {
         !is_unrelated && !is_observed
     }
 
-    /// Returns a blocker if `planned` would take down the last healthy instance of a service.
-    pub(super) fn check_instances(
-        &self,
-        planned: &Disruption<'a>,
-        others: &[Disruption<'a>],
-    ) -> Option<Blocker> {
-        self.list_last_instances(planned, others).next()
-    }
-
-    /// Returns a blocker for each service that would lose its last healthy instance if `planned`
-    /// began.
-    pub(super) fn list_last_instances(
-        &self,
-        planned: &Disruption<'a>,
-        others: &[Disruption<'a>],
-    ) -> impl Iterator<Item = Blocker> {
-        self.list_at_risk(planned)
-            .filter_map(move |(key, instance)| {
-                let service = ServicePattern::of(key, planned.host)?;
-                if !Rule::LastInstance.applies()
-                    || instance.declared_redundant == Some(false)
-                    || self.find_substitute(planned, key, others).is_some()
-                {
-                    return None;
-                }
-
-                // No other instance can take over the traffic, so the `planned` turn, drain or
-                // reboot must wait for one to recover. Find the instance that is likely to recover
-                // first, to tell the operator which host is awaited.
-                let peers = self
-                    .list_peers(planned, service)
-                    .filter(|peer| peer.instance.health.is_remembered());
-                let peers = peers.filter(|peer| {
-                    peer.key != key
-                        || !peer.instance.health.is_passing()
-                        || others.iter().any(|other| other.host == peer.host)
-                });
-                let (peer, disruption) = peers
-                    .map(|peer| {
-                        (
-                            peer,
-                            others.iter().rfind(|other| {
-                                self.takes_out(other, &peer, planned)
-                                    || other.host == peer.host && other.is_return()
-                            }),
-                        )
-                    })
-                    .max_by_key(|(peer, disruption)| {
-                        let is_temporary =
-                            disruption.is_some_and(|other| other.is_running() || other.is_return());
-                        (
-                            is_temporary,
-                            peer.instance.health.is_announced(),
-                            peer.instance.health != Health::Silent,
-                        )
-                    })?;
-
-                Some(Blocker::LastInstance {
-                    service: service.name(),
-                    host: peer.host.to_owned(),
-                    health: peer.instance.health,
-                    cause: disruption
-                        .filter(|other| {
-                            peer.instance.health != Health::Failed || !other.is_failed_repair()
-                        })
-                        .map(Disruption::cause),
-                })
-            })
-    }
-
     /// Returns a blocker if `waiter` would disrupt a service whose redundancy is still unknown. If
     /// the change broke such a service, the failure could be mistaken for a normal failover.
     fn check_redundancy(&self, waiter: &Waiter<'a>) -> Option<Blocker> {
@@ -427,6 +361,20 @@ impl<'a> Safety<'a> {
         is_eligible: impl Fn(&str) -> bool,
     ) -> Option<String> {
         let service = ServicePattern::of(key, planned.host)?;
+        self.list_substitutes(planned, service, others, is_eligible, 1)
+            .pop()
+    }
+
+    /// Lists up to `limit` instances of `service` that stay healthy during `planned`, from the keys
+    /// that `is_eligible` accepts.
+    pub(super) fn list_substitutes(
+        &self,
+        planned: &Disruption<'a>,
+        service: ServicePattern<'a>,
+        others: &[Disruption<'a>],
+        is_eligible: impl Fn(&str) -> bool,
+        limit: usize,
+    ) -> Vec<String> {
         let is_usable = |peer: Member<'a>| {
             peer.instance.health == Health::Healthy
                 && peer.instance.declared_redundant != Some(false)
@@ -459,11 +407,23 @@ impl<'a> Safety<'a> {
                     .all(is_usable)
         };
 
+        let announced = self.list_keys(service.directory);
+        announced
+            .iter()
+            .filter(is_substitute)
+            .take(limit)
+            .cloned()
+            .collect()
+    }
+
+    /// Lists the announced keys below `directory`. A key that is in both keyspaces appears once.
+    pub(super) fn list_keys(&self, directory: &'a str) -> Rc<[String]> {
         let mut listings = self.listings.borrow_mut();
-        let announced = listings
-            .entry(service.directory)
-            .or_insert_with(|| (self.list_announced)(service.directory));
-        announced.iter().find(is_substitute).cloned()
+        let keys = listings.entry(directory).or_insert_with(|| {
+            let keys = BTreeSet::from_iter((self.list_announced)(directory));
+            keys.into_iter().collect()
+        });
+        Rc::clone(keys)
     }
 
     /// Returns whether `key` seems to announce an instance on another host that is still being set
@@ -499,7 +459,7 @@ impl<'a> Safety<'a> {
     /// unavailable. This can be true even while `peer` is still announced.
     ///
     /// `planned` is the turn or reboot that would rely on `peer` to take over traffic.
-    fn takes_out(
+    pub(super) fn takes_out(
         &self,
         disruption: &Disruption<'a>,
         peer: &Member<'a>,
@@ -589,7 +549,7 @@ impl<'a> Safety<'a> {
         })
     }
 
-    fn services(&self) -> &Services<'a> {
+    pub(super) fn services(&self) -> &Services<'a> {
         self.services.get_or_init(|| group_by_service(self.state))
     }
 }

@@ -106,6 +106,7 @@ impl Guard {
             } else {
                 self.turn.sources.confirmed
             },
+            min_healthy: self.attempt.plan.hook.min_healthy,
             has_never_passed: self.attempt.record.has_never_passed(),
             affected: self.attempt.plan.hook.turn.services.clone(),
             ..HookFacts::default()

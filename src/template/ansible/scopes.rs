@@ -58,12 +58,6 @@ impl Scopes {
                     correction.before += "{% endwith %}";
                 }
             }
-
-            // Insert a dummy read of the variable before a statement such as `{% set x = x + 1 %}`.
-            // Without an earlier read, a MiniJinja macro would not capture the outer `x`.
-            ["set", name, "=", value @ ..] if value.contains(name) => {
-                correction.before = format!("{{% if false %}}{{{{ {name} }}}}{{% endif %}}");
-            }
             _ => {}
         }
         Ok(correction)

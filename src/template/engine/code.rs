@@ -186,6 +186,35 @@ impl<'c, 's> Code<'c, 's> {
         Some((variable, fields + &field))
     }
 
+    /// Returns the names that the body of a macro or `call` block uses, if the instruction at `pc`
+    /// takes its closure. Leaves out of `read` and `called` the names that the closure already has.
+    pub(super) fn find_uncaptured_names(self, pc: u32) -> Option<Names<'s>> {
+        // MiniJinja emits the body, an `Enclose` for each name, `GetClosure`, the parameters, and `BuildMacro`.
+        let Instruction::BuildMacro(_, start, _) = *self.0.get(pc + 2)? else {
+            return None;
+        };
+
+        let mut names = Names::default();
+        let mut end = pc;
+        let mut captured = BTreeSet::new();
+        while let Instruction::Enclose(name) = *self.0.get(end - 1)? {
+            captured.insert(name);
+            end -= 1;
+        }
+
+        for at in start..end {
+            match *self.0.get(at)? {
+                Instruction::Lookup(name) if !captured.contains(name) => names.read.insert(name),
+                Instruction::CallFunction(name, _) if !captured.contains(name) => {
+                    names.called.insert(name)
+                }
+                Instruction::StoreLocal(name) => names.assigned.insert(name),
+                _ => continue,
+            };
+        }
+        Some(names)
+    }
+
     /// Collects into `names` every identifier that this bytecode reads, assigns or calls.
     pub(super) fn collect_names(self, names: &mut Names<'s>) {
         let mut macros = std::collections::BTreeMap::new();

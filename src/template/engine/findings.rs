@@ -59,6 +59,10 @@ pub(super) enum Mistake {
     )]
     AdjacentItem,
     #[error(
+        "a macro or `call` block may not see the outer variable `{0}` in this hook; pass it as an argument, or set `strict: true`"
+    )]
+    Uncaptured(String),
+    #[error(
         "the condition tests text, so it is true for \"false\" and \"0\" too; add `| bool` for a flag, or `!= ''` for any text"
     )]
     Condition,

@@ -58,6 +58,9 @@ impl<'s> Rewriter<'_, 's> {
                 patch.check_top(Check::Known(Mistake::NotDirectory));
                 patch.instructions.push(Instruction::DiscardTop);
             }
+            if let Some(uncaptured) = code.find_uncaptured_names(pc) {
+                self.complete_closure(&mut patch, &uncaptured);
+            }
             patch.replace(code, pc, instruction);
             if let Some(test) = code.find_truth_test(pc) {
                 patch.check_top(Check::Condition(self.describe_condition(code, pc, test)));
@@ -89,6 +92,27 @@ impl<'s> Rewriter<'_, 's> {
             }
         }
         rewritten
+    }
+
+    /// Adds the outer variables that MiniJinja leaves out of a macro's closure, such as one that the
+    /// macro only slices. A template that must keep its released output gets a warning instead.
+    fn complete_closure(&self, patch: &mut Patch<'s>, uncaptured: &Names<'s>) {
+        let keeps_output = self.mode.options.keeps_released_output();
+
+        for &name in uncaptured.read.union(&uncaptured.called) {
+            // A macro sees `vars` and the functions without a closure.
+            let is_set_by_template = self.names.assigned.contains(name);
+
+            if !keeps_output && (is_set_by_template || name == "loop") {
+                patch.instructions.push(Instruction::Enclose(name));
+            } else if is_set_by_template && !uncaptured.assigned.contains(name) {
+                patch
+                    .instructions
+                    .push(Instruction::LoadConst(Value::from(true)));
+                patch.check_top(Check::Known(Mistake::Uncaptured(name.to_owned())));
+                patch.instructions.push(Instruction::DiscardTop);
+            }
+        }
     }
 
     /// Detects whether instruction `pc` mistakenly calls `ls` or `tree` on a key that holds a

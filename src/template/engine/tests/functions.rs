@@ -144,3 +144,18 @@ fn an_unusable_backend_is_skipped_and_its_key_is_named() {
         }
     }
 }
+
+#[test]
+fn a_macro_sees_an_outer_variable_that_it_only_slices() {
+    let text = "{% set l = [1, 2, 3] %}\
+                {% macro m(n) %}{{ (l | default([]))[n:] | sum }}{% endmacro %}{{ m(1) }}.";
+
+    for options in [STRICT, ANSIBLE] {
+        let output = render_with(text, options, &[], &[]).expect("it renders");
+        assert_eq!((output.text.as_str(), output.warnings.len()), ("5.", 0));
+    }
+
+    let released = render_with(text, LENIENT, &[], &[]).expect("it renders");
+    assert_eq!((released.text.as_str(), released.warnings.len()), ("0.", 1));
+    assert!(released.warnings[0].contains("outer variable `l`"));
+}

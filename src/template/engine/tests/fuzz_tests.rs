@@ -157,7 +157,7 @@ fn the_checks_do_not_change_the_output() {
         let plain = render_plainly(&text);
 
         // MiniJinja does not capture an outer variable that a `call` block only slices. Plain
-        // MiniJinja then yields an empty slice, whereas the engine reports the undefined value.
+        // MiniJinja then yields an empty slice, whereas the engine captures the variable or warns.
         if has_in_blocks(&body, "call", &["[1:]", "|abs]", "::2"]) {
             return plain.is_ok();
         }

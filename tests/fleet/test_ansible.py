@@ -41,6 +41,8 @@ UNSUPPORTED = {
     "{{ release | ansible.utils.ipaddr }}": "collections are not supported",
     "{% for n in names %}{% block b %}{% endblock %}{% endfor %}": "`scoped`",
     "{% with a = 1, b = a %}{% endwith %}": "earlier name",
+    "{% with a = 1, b = [2, a] %}{% endwith %}": "earlier name",
+    "{% with (a, c) = [1, 2], b = a %}{% endwith %}": "earlier name",
     "{{ [names, names] | to_yaml }}": "anchors",
     "{{ names.append([names]) }}": "added to itself",
     "{{ ports.items is defined }}": "is a method",

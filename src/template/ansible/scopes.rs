@@ -75,19 +75,38 @@ impl Scopes {
 /// Returns whether an assignment in `bindings` uses a variable that an earlier one defines, as in
 /// `a=1, b=a`.
 fn uses_earlier_name(bindings: &[&str]) -> bool {
-    let mut names = Vec::new();
-    for binding in bindings.split(|word| *word == ",") {
-        if binding
-            .windows(2)
-            .any(|pair| pair[0] != "." && names.contains(&pair[1]))
-        {
-            return true;
+    let mut earlier_names: Vec<&str> = Vec::new();
+
+    for binding in split_bindings(bindings) {
+        let equals_sign = binding.iter().position(|word| *word == "=");
+        let (targets, value) = binding.split_at(equals_sign.unwrap_or(binding.len()));
+
+        for (index, word) in value.iter().enumerate().skip(1) {
+            let is_field_or_filter = matches!(value[index - 1], "." | "|" | "is");
+            let is_keyword_argument = value.get(index + 1) == Some(&"=");
+            if earlier_names.contains(word) && !is_field_or_filter && !is_keyword_argument {
+                return true;
+            }
         }
-        if let [name] | [name, "=", ..] = binding
-            && name.starts_with(|first: char| first.is_alphabetic() || first == '_')
-        {
-            names.push(*name);
-        }
+
+        let names = targets
+            .iter()
+            .filter(|word| !matches!(**word, "(" | "," | ")"));
+        earlier_names.extend(names.copied());
     }
     false
+}
+
+/// Splits `words` at the commas that are outside all brackets.
+fn split_bindings<'w, 's>(words: &'w [&'s str]) -> Vec<&'w [&'s str]> {
+    let mut depth = 0;
+    let bindings = words.split(|word| {
+        match *word {
+            "(" | "[" | "{" => depth += 1,
+            ")" | "]" | "}" => depth -= 1,
+            _ => {}
+        }
+        depth == 0 && *word == ","
+    });
+    bindings.collect()
 }

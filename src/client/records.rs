@@ -15,7 +15,7 @@ use crate::fleet::report::{TEMPLATES_PATH, TemplateUse};
 use crate::fleet::rollout::{
     self, Cause, ChangeProgress, DrainCommand, Group, HostDrains, HostStep, OperatorCommand,
     Overview, OwnName, OwnRecords, ProgressQuery, QueueStatus, RebootQueueing, Response,
-    RolloutQuery, RolloutStep, TurnWatch, Verdict,
+    RestartRequest, RolloutQuery, RolloutStep, TurnWatch, Verdict,
 };
 
 /// The number of times that a request is sent while others change the same records.
@@ -359,6 +359,25 @@ impl Client {
         let request = Request::json(Method::POST, &format!("/v2/rollouts/{verb}"), group);
 
         let response: Response = parse(&self.send(&request).await?)?;
+        if response.verdict != Verdict::Accepted {
+            return Err(contended());
+        }
+        Ok(())
+    }
+
+    /// Begins a restart. Needs cluster version 7.
+    pub(crate) async fn restart(&self, restart: &RestartRequest) -> Result<(), RecordError> {
+        let request = Request::json(Method::POST, "/v2/rollouts/restart", restart);
+        let answer = self.send(&request).await?;
+        if answer.status == 404 {
+            return Err(RecordError::Unsupported(format!(
+                "{} is older than 0.5.0, and {}",
+                answer.member,
+                RestartRequest::OLD_CLUSTER
+            )));
+        }
+
+        let response: Response = parse(&answer)?;
         if response.verdict != Verdict::Accepted {
             return Err(contended());
         }

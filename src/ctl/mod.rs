@@ -130,6 +130,7 @@ const GROUPS: &[Group] = &[
         verbs: &[
             verb("hook", hook::command, hook::run, policy::hook),
             verb("rollout", rollout::command, rollout::run, policy::patient),
+            verb("restart", rollout::restart::command, rollout::restart::run, policy::patient),
             verb("exec-watch", hook::exec_watch::command, hook::exec_watch::run, policy::long_lived),
         ],
     },

@@ -18,8 +18,8 @@ use crate::access::Principal;
 use crate::api::Api;
 use crate::fleet::rollout::{
     Change, FleetRequest, Gap, Group, HookFacts, HostDrains, HostStep, Obstacle, Overview,
-    OwnRecords, QueuePlace, Refusal, Response, RolloutQuery, RolloutStep, StepOrigin, Verdict,
-    View, to_service_keys,
+    OwnRecords, QueuePlace, Refusal, Response, RestartRequest, RolloutQuery, RolloutStep,
+    StepOrigin, Verdict, View, to_service_keys,
 };
 use crate::membership::reports::Reports;
 use crate::store::Store;
@@ -340,6 +340,28 @@ impl Service {
             is_root: Some(may_read_drains(&store, caller)),
         };
         Ok(self.coordinate(&request).await?.response)
+    }
+
+    /// Begins a restart. The caller needs write access to the rollout's key, as for a pause.
+    pub(crate) async fn restart(
+        &self,
+        caller: &Principal,
+        request: RestartRequest,
+    ) -> Result<Response, RecordError> {
+        let store = self.read_latest().await?;
+        if !may_pause(&store, caller, &request.group) {
+            return Err(RecordError::Denied);
+        }
+        if !store.has_restarts() {
+            return Err(RecordError::Conflict(
+                RestartRequest::OLD_CLUSTER.to_owned(),
+            ));
+        }
+
+        Ok(self
+            .coordinate(&FleetRequest::Restart(request))
+            .await?
+            .response)
     }
 
     /// Removes a host's hook registrations, drains and service instances. Returns whether anything was removed.

@@ -27,6 +27,9 @@ pub(crate) struct Evidence {
     /// The time that the steps of that change took.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) durations: Option<Durations>,
+    /// The ID of the last `etcdctl restart` for which the command has passed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) restarted: Option<String>,
 }
 
 /// The present settings of a hook, in the form in which [`Evidence`] records them.

@@ -12,6 +12,7 @@ mod lagging;
 mod operator;
 mod outcome;
 mod progress;
+pub(super) mod restart;
 mod selection;
 mod status;
 mod suspects;
@@ -74,15 +75,7 @@ pub(crate) fn command() -> Command {
                 "Example: etcdctl set /config/app/port 8081 && etcdctl rollout wait /config/app --timeout 10m\n\
                  Exits with 5, and names the hosts that lack the change, if it is halted, a host stays faulty or the time is over.",
             )
-            .args([
-                key().required(true),
-                args::option(
-                    "timeout",
-                    "SECONDS",
-                    "Longest wait, in seconds or with a unit, as in 10m (default: until no host is in a turn and nothing has progressed for 5m).",
-                )
-                .value_parser(global::parse_seconds),
-            ]),
+            .args([key().required(true), timeout_option()]),
             verb(
                 "pause",
                 "Let running turns finish, and grant no more except for an undo or a rollback.",
@@ -119,6 +112,15 @@ pub(crate) fn command() -> Command {
             )
             .args([host(), key()]),
         ])
+}
+
+fn timeout_option() -> Arg {
+    args::option(
+        "timeout",
+        "SECONDS",
+        "Longest wait, in seconds or with a unit, as in 10m (default: until no host is in a turn and nothing has progressed for 5m).",
+    )
+    .value_parser(global::parse_seconds)
 }
 
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {

@@ -247,7 +247,7 @@ impl WaitReport {
         Ok(output.print_result(&text, &self.to_json())?)
     }
 
-    fn list_hosts(&self) -> Vec<(&ListedRollout, &ListedHost)> {
+    pub(super) fn list_hosts(&self) -> Vec<(&ListedRollout, &ListedHost)> {
         let rollouts = self.overview.rollouts.iter();
         rollouts
             .flat_map(|rollout| rollout.hosts.iter().map(move |host| (rollout, host)))

@@ -274,6 +274,7 @@ impl WaitTargets {
 
     fn has_passed(&self, rollout: &ListedRollout, host: &ListedHost) -> bool {
         self.has_applied(rollout, host)
+            && !host.owes_restart()
             && host.service_fault.is_none()
             && !has_halted_by_loss(rollout, host)
     }

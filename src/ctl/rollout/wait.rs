@@ -187,7 +187,7 @@ impl AwaitedRollouts {
         Box::pin(self.follow(session, overview, deadline, has_host_list)).await
     }
 
-    async fn follow(
+    pub(super) async fn follow(
         &self,
         session: &Session,
         mut overview: Overview,

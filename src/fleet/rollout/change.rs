@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::instances::KEYS_MAX;
 use super::{
-    Cause, Group, HookFacts, OUTPUT_BYTES_MAX, RebootRequest, Request, RolloutStep, StepOrigin,
+    Cause, Group, HookFacts, OUTPUT_BYTES_MAX, RebootRequest, Request, RestartRequest, RolloutStep,
+    StepOrigin,
 };
 
 /// The maximum number of hooks that take part in rollouts, summed over all hosts. The same limit
@@ -47,6 +48,8 @@ pub(crate) enum FleetRequest {
         /// Whether the caller is root. `None` if a member of release 0.4.0 has received the request.
         is_root: Option<bool>,
     },
+    /// Needs cluster version 7.
+    Restart(RestartRequest),
 }
 
 /// A request to change the replicated state of rollouts, drains and reboots. Below cluster version
@@ -185,6 +188,8 @@ pub(crate) enum Refusal {
     NotWaiting(String),
     #[error("permission denied: root has paused this rollout, so only root can end the pause")]
     PausedByRoot,
+    #[error("cannot restart: {0}")]
+    CannotRestart(String),
 }
 
 pub(super) fn check_step(group: &Group, host: &str, request: &Request) -> Result<(), Refusal> {
@@ -221,6 +226,10 @@ fn check_hook(hook: &HookFacts) -> Result<(), Refusal> {
         }
     }
     (hook.keys.iter()).try_for_each(|key| check_name("the key of a hook", key, KEY_BYTES_MAX))
+}
+
+pub(super) fn check_restart(request: &RestartRequest) -> Result<(), Refusal> {
+    check_name("the ID of a restart", &request.id, DIGEST_BYTES_MAX)
 }
 
 pub(super) fn check_drain(host: &str, reason: Option<&str>) -> Result<(), Refusal> {

@@ -18,6 +18,7 @@
 //! - `overview`: the records as the API shows them.
 //! - `progress`: a host's report about a state hook.
 //! - `outcome`: the result of a key change.
+//! - `restart`: the request to run a hook's command without a change.
 //! - `change_queue`: the open key changes that a guarded change waits for.
 //! - `state`, `coordinator`: the records and rules from cluster version 6 on. The coordinator runs
 //!   on the leader.
@@ -36,6 +37,7 @@ mod outcome;
 mod overview;
 pub(crate) mod progress;
 mod queue_status;
+mod restart;
 pub(crate) mod semaphore;
 pub(crate) mod state;
 mod step;
@@ -61,6 +63,7 @@ pub(crate) use queue_status::{
     RebootRequest, RolloutQuery, StepOrigin, StepOutput, StepTrust, TurnTerms, TurnWatch,
     to_idle_interval,
 };
+pub(crate) use restart::{HostRestart, Restart, RestartRequest};
 pub(crate) use step::{
     Cause, Condition, DrainCommand, HostStep, Obstacle, OperatorCommand, Phase, REBOOT_LOCK,
     Request, Response, RolloutStep, Verdict,

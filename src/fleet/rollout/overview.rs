@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::state::FollowerName;
-use super::{Cause, Group, ListedBlocker, ListedChange, Obstacle, OutCause, Phase, Suspect, View};
+use super::{
+    Cause, Group, HostRestart, ListedBlocker, ListedChange, Obstacle, OutCause, Phase, Suspect,
+    View,
+};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -149,6 +152,8 @@ pub(crate) struct ListedHost {
     pub(crate) set_aside: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) service_fault: Option<ServiceFault>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) restart: Option<HostRestart>,
     /// A description of why the host is waiting, for display in the web console next to `override_command`.
     pub(crate) wait_reason: Option<String>,
     pub(crate) override_command: Option<String>,
@@ -236,6 +241,12 @@ impl ListedHalt {
 }
 
 impl ListedHost {
+    pub(crate) fn owes_restart(&self) -> bool {
+        self.restart
+            .as_ref()
+            .is_some_and(|restart| !restart.is_done)
+    }
+
     /// Returns whether the host's hook has paused itself. A hook does so if its cluster is replaced
     /// by one that lacks the hook's keys. It keeps its existing files in the meantime.
     pub(crate) fn is_held(&self) -> bool {

@@ -58,6 +58,15 @@ pub(crate) struct HookFacts {
     /// is already down (see [`TurnTerms::is_degraded`]).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) was_failing: Option<bool>,
+    /// Whether the hook has a command. Releases before 0.5.0 do not send it, and cannot restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) has_command: Option<bool>,
+    /// The ID of the last restart that has passed on the host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) restarted: Option<String>,
+    /// Whether the hook has a `prepare` that has not passed on the host.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) must_prepare: bool,
     /// The value of `HookProgress::is_edited` at this step. Releases before 0.5.0 do not send it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) is_edited: Option<bool>,
@@ -160,6 +169,9 @@ pub(crate) struct QueueStatus {
     /// 6, or if the status comes from a release that lacks this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) has_lost_service: Option<bool>,
+    /// The ID of the restart that the host has yet to report. A new restart also changes `probe`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) restart: Option<String>,
 }
 
 /// The facts about the fleet that a host needs during its turn.

@@ -155,6 +155,7 @@ pub(in crate::http) fn refused_record(error: &RecordError) -> Reply {
             | R::Copied(_)
             | R::Unproven(_)
             | R::NotWaiting(_)
+            | R::CannotRestart(_)
             | R::PausedByRoot,
         ) => StatusCode::CONFLICT,
     };

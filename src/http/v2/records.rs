@@ -44,6 +44,7 @@ pub(crate) enum RecordRoute<'a> {
     Progress,
     Pause,
     Unpause,
+    Restart,
     /// All that the host with this name holds up.
     ReleaseHost(&'a str),
     /// The waits of the host with this name.
@@ -90,6 +91,7 @@ impl<'a> RecordRoute<'a> {
             ["rollouts", "progress"] => Self::Progress,
             ["rollouts", "pause"] => Self::Pause,
             ["rollouts", "unpause"] => Self::Unpause,
+            ["rollouts", "restart"] => Self::Restart,
             ["hosts", name, "release"] => Self::ReleaseHost(name),
             ["hosts", name, "override"] => Self::Override(name),
             ["self"] => Self::Own,
@@ -123,6 +125,7 @@ impl<'a> RecordRoute<'a> {
             | Self::Progress
             | Self::Pause
             | Self::Unpause
+            | Self::Restart
             | Self::OwnStep
             | Self::OwnDrain => None,
         }
@@ -140,6 +143,7 @@ impl<'a> RecordRoute<'a> {
             | Self::Progress
             | Self::Pause
             | Self::Unpause
+            | Self::Restart
             | Self::OwnStep => (method == Method::POST, "POST, OPTIONS"),
             Self::Drain(_) => (
                 matches!(*method, Method::GET | Method::PUT),
@@ -207,6 +211,7 @@ async fn respond(
                 .set_pause(caller, parse(request).await?, route == RecordRoute::Pause)
                 .await?
         }
+        RecordRoute::Restart => service.restart(caller, parse(request).await?).await?,
         RecordRoute::ReleaseHost(host) => {
             let released = service.release_host(host).await?;
             if released {

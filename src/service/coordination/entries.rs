@@ -119,7 +119,7 @@ fn list_decisive_records(state: &FleetState, host: Option<&String>) -> BTreeSet<
 fn find_host(request: &FleetRequest) -> Option<&String> {
     match request {
         FleetRequest::ForcedDrain { host, .. } | FleetRequest::Override { host, .. } => Some(host),
-        FleetRequest::Pause { .. } => None,
+        FleetRequest::Pause { .. } | FleetRequest::Restart(_) => None,
         FleetRequest::Change(change) => match &**change {
             Change::Step { host, .. }
             | Change::Release { host, .. }

@@ -7,7 +7,7 @@ use crate::access::hosts::HostChange;
 use crate::access::ranges::{KeyRange, Permission};
 use crate::access::{self, Author, Permissions};
 use crate::cluster::{ClusterVersion, Member, MemberId, PermitChange};
-use crate::fleet::rollout::{self, Cause, FleetRequest, Group};
+use crate::fleet::rollout::{self, Cause, FleetRequest, Group, Restart};
 pub(super) use crate::store::command::AdminAction;
 use crate::store::mvcc::Operation;
 use crate::store::{Command, CommandId, LogEntry, Store, WallTime};
@@ -78,6 +78,12 @@ impl Store {
                 };
                 Some(AdminAction::new("rollout override", &subject))
             }
+            FleetRequest::Restart(request) => {
+                let is_new = self.find_restart(&request.id).is_none();
+                let mut action = AdminAction::new(Restart::ACTION, &name_rollout(&request.group));
+                action.message.clone_from(&request.id);
+                is_new.then(|| action.into_routine())
+            }
             FleetRequest::Pause {
                 group, is_paused, ..
             } => {
@@ -89,6 +95,15 @@ impl Store {
                 Some(AdminAction::new(action, &name_rollout(group)).into_routine())
             }
         }
+    }
+
+    /// Returns whether the cluster version supports `etcdctl restart`.
+    pub(crate) fn has_restarts(&self) -> bool {
+        self.version >= ClusterVersion::V7
+    }
+
+    pub(super) fn find_restart(&self, id: &str) -> Option<&Restart> {
+        self.records.table()?.state().find_restart(id)
     }
 
     /// Records an administrative action. Returns the record's ID, or `None` below cluster version 5, which has no audit log.

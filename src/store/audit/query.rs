@@ -11,6 +11,7 @@ use crate::access::ranges::Permission;
 use crate::access::{Author, Principal};
 use crate::api::Api;
 use crate::fleet::history::{HistoryEntry, HistoryPage, HistoryQuery, TrackedPrefix};
+use crate::fleet::rollout::Restart;
 use crate::store::{Path, Store};
 
 const DEFAULT_LIMIT: usize = 100;
@@ -130,9 +131,16 @@ impl Store {
             .records
             .table()
             .and_then(|table| table.state().changes.get(&record.id));
+        let outcome = if record.action == Restart::ACTION {
+            self.find_restart(&record.message)
+                .map(|restart| restart.outcome.clone())
+        } else {
+            decided.map(|change| change.outcome.clone())
+        };
+
         let mut entry = HistoryEntry {
             is_secret,
-            outcome: decided.map(|change| change.outcome.clone()),
+            outcome,
             undone_by: decided.and_then(|change| change.undone_by),
             ..to_entry(record, query.values)
         };

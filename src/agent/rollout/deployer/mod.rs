@@ -183,7 +183,9 @@ impl Deployer {
 
     /// Records the result of [`Task::Send`].
     pub(crate) fn responded(&mut self, response: Result<Response, impl Display>, now: Instant) {
+        let owed = self.find_owed_restart();
         self.machine.responded(response, now);
+        self.follow_restart(owed.as_ref());
     }
 
     /// Records that the cluster was reached, but has refused a request.
@@ -193,10 +195,12 @@ impl Deployer {
 
     /// Records the result of watching the rollout queue, which is `None` if the watch has failed.
     pub(crate) fn hear(&mut self, queue_status: Option<QueueStatus>, now: Instant) {
+        let owed = self.find_owed_restart();
         match queue_status {
             Some(queue_status) => self.machine.hear(queue_status, now),
             None => self.machine.repeat(now),
         }
+        self.follow_restart(owed.as_ref());
     }
 
     /// Handles an operator's request to retry now.
@@ -275,14 +279,31 @@ impl Deployer {
             && self.machine.owes_rollback()
     }
 
+    /// Returns the ID of the `etcdctl restart` for which the command has yet to pass.
+    fn find_owed_restart(&self) -> Option<String> {
+        let requested = &self.machine.queue_status()?.restart;
+        if *requested == self.evidence.restarted {
+            return None;
+        }
+        requested.clone()
+    }
+
+    /// Updates the target if the host owes another restart than `before`.
+    fn follow_restart(&mut self, before: Option<&String>) {
+        if self.find_owed_restart().as_ref() != before {
+            self.update_target();
+        }
+    }
+
     fn update_target(&mut self) {
         let Some((view, files)) = &self.rendering else {
             return;
         };
 
+        let owes_command = self.repair.owes_command || self.find_owed_restart().is_some();
         self.machine.observe(Target {
             view: view.clone(),
-            is_current: files.is_current && !self.repair.owes_command,
+            is_current: files.is_current && !owes_command,
             is_new: files.is_new && self.first_run.is_service_down(),
             can_roll_back: files.can_roll_back
                 || files.can_remove && self.first_run.is_service_live(),

@@ -69,6 +69,7 @@ impl Deployer {
     pub(super) fn complete_request(&self, mut request: Request, facts: &HostFacts) -> Box<Request> {
         let hook = request.hook.get_or_insert_default();
         hook.is_edited = Some(self.is_edited(facts));
+        hook.restarted.clone_from(&self.evidence.restarted);
 
         // The details of a failure are kept only in memory, so a restarted hook sends none. The
         // cluster then keeps the details that it received earlier.

@@ -97,6 +97,8 @@ pub(crate) struct Terms {
     pub(crate) can_be_superseded: bool,
     /// Whether the command runs even if no file changes.
     pub(crate) is_forced: bool,
+    /// The ID of the `etcdctl restart` that this trial carries out.
+    pub(crate) restart: Option<String>,
     /// Whether the turn skips the withdrawal and the command.
     pub(crate) is_resumed: bool,
     /// Whether `verify` is skipped, because it is known to fail even with the last good files.
@@ -252,6 +254,7 @@ impl Deployer {
             terms.prefers_proven = !self.history.has_tried_proven;
         } else {
             terms.confirmation = self.machine.to_confirmation();
+            terms.restart = self.find_owed_restart();
         }
 
         Task::Run(Box::new(Trial {
@@ -342,8 +345,9 @@ impl Deployer {
         self.history.has_tried_proven = false;
         let found = trial.findings;
 
-        if found.untried == UntriedSteps::Checks && !found.has_changes && !facts.is_command_pending
-        {
+        let needs_command =
+            found.has_changes || facts.is_command_pending || trial.terms.restart.is_some();
+        if found.untried == UntriedSteps::Checks && !needs_command {
             trial.kind = TrialKind::Checks;
             trial.remaining = trial.kind.list_steps();
             trial.terms.is_resumed = true;
@@ -384,6 +388,9 @@ impl Deployer {
             self.evidence
                 .note_change(definition, trial.findings.durations);
             self.accept_verify();
+            if trial.terms.restart.is_some() {
+                self.evidence.restarted.clone_from(&trial.terms.restart);
+            }
         }
     }
 

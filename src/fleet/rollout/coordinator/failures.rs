@@ -331,7 +331,9 @@ fn assign_blame(
 
     let has_proven_hook =
         participant.passed.is_some() && !participant.hook.is_new && !participant.is_edit(view);
-    if Rule::Recovery.applies() && rollout.is_known_good(view) && has_proven_hook {
+    // A restart may load a new program, so the values' earlier success does not excuse its failure.
+    let is_recovery = rollout.is_known_good(view) && participant.owed_restart().is_none();
+    if Rule::Recovery.applies() && is_recovery && has_proven_hook {
         blame_in_recovery(rollout, host, view)
     } else if phase == Phase::Rejected {
         Blame::Change(HaltKind::Rejection)

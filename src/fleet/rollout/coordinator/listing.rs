@@ -200,6 +200,7 @@ impl Queue<'_> {
                 .set_aside()
                 .map(|cause| describe_set_aside(cause).to_owned()),
             service_fault: find_service_fault(self.state, host, participant),
+            restart: participant.restart.clone(),
             out: self
                 .list_out()
                 .find(|(out, _)| *out == host)

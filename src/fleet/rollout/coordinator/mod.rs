@@ -7,7 +7,7 @@
 //! 1. Record what the hosts report about their services (`health`, `redundancy`, `roles`, `watch`)
 //!    and their load balancers (`followers`), and note new key changes (`history`).
 //! 2. Execute the request. It is a hook's turn request or result (`steps`, `failures`, `halts`), a
-//!    drain (`drains`) or an operator's command (`operator`, `pauses`).
+//!    drain (`drains`) or an operator's command (`operator`, `pauses`, `restarts`).
 //! 3. Record which rollouts have finished and which hosts are back in service (`completion`), and
 //!    decide the outcome of each change (`changes`).
 //!
@@ -30,6 +30,7 @@ mod pauses;
 mod queue;
 mod redundancy;
 mod repetition;
+mod restarts;
 mod roles;
 pub(crate) mod rules;
 mod steps;
@@ -125,6 +126,7 @@ impl Coordinator {
         };
 
         if self.has_fresh_reports {
+            restarts::observe(&mut state);
             completion::observe(&mut state, &evidence, &mut self.timers);
         }
         let undo = changes::observe(&mut state, &evidence, &mut self.timers);
@@ -235,6 +237,10 @@ fn carry_out(
         }
         FleetRequest::Override { host, group } => {
             operator::override_wait(state, evidence, host, group.as_ref())
+        }
+        FleetRequest::Restart(request) => {
+            restarts::begin(state, request)?;
+            Ok(Answer::accepted())
         }
         FleetRequest::Pause {
             group,

@@ -162,6 +162,8 @@ fn register(state: &mut FleetState, step: &Step<'_>, facts: &HookFacts, view: &V
         services: facts.affected.clone(),
         min_healthy: facts.min_healthy,
         is_new: is_new || facts.has_never_passed,
+        has_command: facts.has_command,
+        must_prepare: facts.must_prepare,
         is_edited: facts.is_edited,
     };
     rollout.note_version(step.host, &hook, view);
@@ -401,6 +403,8 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     let availability = state.availability(host, &before.hook);
     let mut participant = before.clone();
     participant.pass(view);
+    participant.note_restart(facts.restarted.as_ref());
+    let owes_restart = participant.owed_restart().is_some();
 
     let has_changed = matches!(before.state, ParticipantState::Changing { .. })
         && before.view.content == view.content;
@@ -450,7 +454,7 @@ fn record_pass(state: &mut FleetState, step: &Step<'_>, view: &View, facts: &Hoo
     // A change is first tried on one host at a time. Allow up to `at-once` hosts only after this
     // host has applied the change and all of its services are up, which shows that the change
     // works.
-    if has_changed && availability == Availability::Up {
+    if has_changed && availability == Availability::Up && !owes_restart {
         rollout.widen(view, before.state.turn().is_some_and(|turn| turn.is_edit));
         if facts.has_held {
             rollout.remember_proven_files(view);

@@ -121,6 +121,7 @@ fn list_rollout((group, rollout): (&Group, &Rollout)) -> ListedRollout {
         blocker: None,
         set_aside: None,
         service_fault: None,
+        restart: None,
         wait_reason: None,
         override_command: None,
         out: None,

@@ -128,6 +128,7 @@ impl<'a> TurnQueue<'a> {
             last_good: None,
             proven: None,
             has_lost_service: None,
+            restart: None,
             terms: None,
         }
     }

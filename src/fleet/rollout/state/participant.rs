@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::host::{ServiceInstance, Ticket};
 use crate::fleet::rollout::{
-    Group, KeyScope, MinHealthy, Phase, StepTrust, View, matches_service_name,
+    Group, HostRestart, KeyScope, MinHealthy, Phase, StepTrust, View, matches_service_name,
 };
 
 /// The number of times that a failing host may retry before the other hosts stop waiting for it.
@@ -86,6 +86,8 @@ pub(crate) struct Participant {
     /// The version of the keys for which root has overridden the health-based safety checks. This
     /// host may apply that version even if it causes an outage.
     pub(crate) overridden: Option<View>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) restart: Option<HostRestart>,
     /// Whether the host reports that the hook's process is not running.
     pub(crate) is_stopped: bool,
 }
@@ -110,6 +112,12 @@ pub(crate) struct HookSettings {
     pub(crate) min_healthy: Option<MinHealthy>,
     /// Whether the hook has never succeeded on this host.
     pub(crate) is_new: bool,
+    /// Whether the hook has a command, or `None` if its release is too old for a restart.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) has_command: Option<bool>,
+    /// Whether the hook has a `prepare` that has not passed on this host.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) must_prepare: bool,
     /// Whether the hook has an untried local edit, or `None` if the step does not say.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) is_edited: Option<bool>,

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::halt::Halt;
 use super::participant::{Participant, Watch};
-use crate::fleet::rollout::View;
+use crate::fleet::rollout::{Restart, View};
 
 /// The maximum number of entries in each of a rollout's lists `known_good` and `proven_files`.
 const REMEMBERED_MAX: usize = 16;
@@ -48,6 +48,9 @@ pub(crate) struct Rollout {
     /// The last version of the keys that succeeded on all hosts of the rollout.
     pub(crate) succeeded: Option<View>,
     pub(crate) pause: Option<Pause>,
+    /// The last restarts, newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) restarts: Vec<Restart>,
     #[serde(skip)]
     pub(crate) participants: OrdMap<String, Participant>,
 }

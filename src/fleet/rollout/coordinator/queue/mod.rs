@@ -131,6 +131,7 @@ impl<'a> Queue<'a> {
             }),
             last_good: None,
             proven: None,
+            restart: hook.and_then(|(_, participant)| participant.owed_restart().cloned()),
             has_lost_service: hook.map(|(_, participant)| participant.is_losing_service()),
             terms: Some(self.find_terms(host, group).unwrap_or_default()),
         }
@@ -296,6 +297,9 @@ impl<'a> Queue<'a> {
         let goes_first = |host: &str, other: &Participant| {
             let latest = other.wanted().unwrap_or(&other.view);
             let lacks_change = latest.index < wanted.index && !latest.has_values_of(wanted);
+            let will_ask_to_restart = other.owed_restart().is_some()
+                && other.request.is_none()
+                && other.state.failure().is_none();
             match other.priority {
                 Priority::Canary if waiter.rank != Rank::First => {
                     let is_halted = rollout
@@ -304,7 +308,7 @@ impl<'a> Queue<'a> {
                     !other.is_broken() && (other.request.is_none() || is_halted)
                 }
                 Priority::CatchingUp | Priority::Canary | Priority::Normal => {
-                    lacks_change && needs_repair(self.state, host, other)
+                    (lacks_change || will_ask_to_restart) && needs_repair(self.state, host, other)
                 }
                 Priority::Skipped | Priority::Released => false,
             }

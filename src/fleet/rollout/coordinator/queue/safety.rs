@@ -599,7 +599,9 @@ fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blo
         }));
     }
 
-    if planned.was_down || !Rule::SingleCanary.applies() {
+    // A down host has no service to lose, but its `prepare` can still damage shared data.
+    let is_harmless = |turn: &Disruption<'_>| turn.was_down && !participant.hook.must_prepare;
+    if is_harmless(planned) || !Rule::SingleCanary.applies() {
         return None;
     }
 
@@ -611,7 +613,8 @@ fn check_turns<'a>(waiter: &Waiter<'a>, others: &[Disruption<'a>]) -> Option<Blo
             .is_some_and(|hook| hook.participant.view.is_like(wanted));
         has_same_files && rollout.may_be_second_edit(wanted)
     };
-    let canary = holders.find(|other| !other.was_down && (is_untried || tries_same_edit(other)))?;
+    let canary =
+        holders.find(|other| !is_harmless(other) && (is_untried || tries_same_edit(other)))?;
     Some(Blocker::Canary {
         host: canary.host.to_owned(),
     })

@@ -117,7 +117,9 @@ impl Guard {
     async fn stage(&mut self, trial: &mut Trial) -> Result<Staged, ApplyError> {
         let prepared = self.prepared.clone().expect("a change has rendered files");
         let attempt = &mut self.attempt;
-        let digest = attempt.plan.digest_try(&prepared.digest);
+        // A command that ran before a restart was requested does not count for that restart.
+        let restart = trial.terms.restart.as_deref().unwrap_or_default();
+        let digest = attempt.plan.digest_try(&prepared.digest) + restart;
         let state = prepared.state.clone();
 
         let holding = attempt.record.holding.take();

@@ -107,6 +107,7 @@ impl Guard {
                 self.turn.sources.confirmed
             },
             min_healthy: self.attempt.plan.hook.min_healthy,
+            has_command: Some(!self.attempt.plan.spec.words.is_empty()),
             has_never_passed: self.attempt.record.has_never_passed(),
             affected: self.attempt.plan.hook.turn.services.clone(),
             ..HookFacts::default()

@@ -142,6 +142,7 @@ impl World {
             FleetRequest::Pause {
                 group, is_paused, ..
             } => self.note_pause(group, *is_paused),
+            FleetRequest::Restart(_) => {}
             FleetRequest::ForcedDrain { host, .. } => self.note_drain(self.find_host(host)),
             FleetRequest::Override { host, group } => {
                 self.note_override(self.find_host(host), group.as_ref())

@@ -16,7 +16,7 @@ use crate::agent::hook::command::CommandSpec;
 use crate::agent::hook::hold::ACCEPT;
 use crate::agent::hook::schema::directory::HookDirectory;
 use crate::agent::hook::schema::file::Hook;
-use crate::agent::hook::schema::path_item::PathItem;
+use crate::agent::hook::schema::path_item::{PathItem, PathKind};
 use crate::agent::hook::schema::settings::{OnDrift, VarsKey};
 use crate::agent::hook::schema::template::{Check, Template, TemplateText};
 use crate::agent::hook::subject::Subject;
@@ -58,9 +58,8 @@ pub(crate) struct StatePlan {
     /// The watched keys other than `subject`, sorted.
     pub(super) more_keys: Vec<String>,
     pub(super) wait: Wait,
+    /// The templates, followed by the other items of `files`.
     pub(super) files: Vec<FilePlan>,
-    /// The items of `files` other than templates.
-    pub(super) paths: Vec<PathPlan>,
     /// The hook's command, with its user, environment and timeout. These three settings also apply
     /// to the hook's `check` commands.
     ///
@@ -89,10 +88,10 @@ pub(crate) struct StatePlan {
     pub(super) unit_files: UnitFiles,
 }
 
-/// The resolved settings of one output file.
+/// The resolved settings of one item of `templates` or `files`.
 #[derive(Clone, Debug)]
 pub(crate) struct FilePlan {
-    pub(super) text: TemplateText,
+    pub(super) source: FileSource,
     pub(super) dest: PathBuf,
     pub(super) mode: Option<u32>,
     pub(super) owner: Owner,
@@ -101,11 +100,11 @@ pub(crate) struct FilePlan {
     pub(super) creates_dirs: bool,
 }
 
-/// The resolved settings of a copy, a directory, a link or an absent path.
-#[derive(Clone, Debug)]
-pub(crate) struct PathPlan {
-    pub(super) item: PathItem,
-    pub(super) owner: Owner,
+/// The setting that determines what is at an item's destination.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum FileSource {
+    Template(TemplateText),
+    Other(PathKind),
 }
 
 impl StatePlan {
@@ -124,7 +123,8 @@ impl StatePlan {
         let files = hook
             .templates
             .iter()
-            .map(|template| FilePlan::new(template, directory));
+            .map(|template| FilePlan::new(template, directory))
+            .chain(hook.paths.iter().map(FilePlan::from_item));
         let mut variables: BTreeMap<String, String> = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect();
@@ -144,11 +144,6 @@ impl StatePlan {
             unit_files: UnitFiles::default(),
             wait: hook.wait,
             files: files.collect::<Result<_, _>>()?,
-            paths: hook
-                .paths
-                .iter()
-                .map(PathPlan::new)
-                .collect::<Result<_, _>>()?,
             verify: hook.verify.as_ref().map(|words| CommandSpec {
                 words: words.iter().map(OsString::from).collect(),
                 timeout: hook.turn.verify_timeout.or(spec.timeout),
@@ -176,7 +171,26 @@ impl StatePlan {
     }
 
     pub(crate) fn has_templates(&self) -> bool {
-        !self.files.is_empty()
+        !self.files.is_empty() || self.prunes()
+    }
+
+    pub(super) fn prunes(&self) -> bool {
+        self.hook.prunes
+    }
+
+    /// Returns the owner of each item, in the order of `files`.
+    pub(super) fn list_owners(&self) -> Vec<Owner> {
+        self.files.iter().map(|file| file.owner).collect()
+    }
+
+    /// Returns the item that has `dest` as its destination, or in its copied tree.
+    pub(super) fn find_item(&self, dest: &Path) -> Option<&FilePlan> {
+        let exact = self.files.iter().find(|file| file.dest == dest);
+        exact.or_else(|| {
+            self.files
+                .iter()
+                .find(|file| file.is_tree() && dest.starts_with(&file.dest))
+        })
     }
 
     /// Returns whether the hook has `verify`, `on-failure: rollback` or `rollout`.
@@ -307,11 +321,12 @@ impl StatePlan {
     /// templates. Running `etcdctl hook retry` or `hook accept` changes the result too, because
     /// these commands signal the hook through files.
     pub(super) fn signature(&self) -> Signature {
-        let templates = self.files.iter().filter_map(|file| match &file.text {
-            // Resolve a symlinked template, so that an edit of the link's target is detected.
-            TemplateText::File(path) => Some(path.canonicalize().unwrap_or_default()),
-            TemplateText::Inline(_) | TemplateText::Key(_) => None,
-        });
+        // Resolve a symlinked template, so that an edit of the link's target is detected.
+        let templates = self
+            .files
+            .iter()
+            .filter_map(FilePlan::template_path)
+            .map(|path| path.canonicalize().unwrap_or_default());
         // Do not resolve output paths, because the hook does not follow symlinks when it writes.
         let written = self.files.iter().map(|file| file.dest.clone());
 
@@ -337,22 +352,19 @@ impl StatePlan {
             .collect()
     }
 
+    /// Returns whether the directory that contains `path` is itself an item of the hook.
+    pub(super) fn owns_directory_of(&self, path: &Path) -> bool {
+        let mut directories = self.files.iter().filter(|file| file.is_directory());
+        directories.any(|file| path.parent() == Some(file.dest.as_path()))
+    }
+
     /// Creates the missing destination directories for each template that sets `create-dirs`.
     pub(super) fn create_directories(&self) -> Result<(), WriteError> {
         let files = self.files.iter().filter(|file| file.creates_dirs);
         files
             .flat_map(FilePlan::list_places)
+            .filter(|place| !self.owns_directory_of(place))
             .try_for_each(|place| output::create_directory_of(&place))
-    }
-}
-
-impl PathPlan {
-    fn new(item: &PathItem) -> Result<Self, UserError> {
-        let owner = item.owner.as_deref().map(user::find_owner).transpose()?;
-        Ok(Self {
-            item: item.clone(),
-            owner: owner.unwrap_or_default(),
-        })
     }
 }
 
@@ -364,10 +376,10 @@ impl FilePlan {
             .map(user::find_owner)
             .transpose()?;
         Ok(Self {
-            text: match &template.text {
+            source: FileSource::Template(match &template.text {
                 TemplateText::File(path) => TemplateText::File(directory.join(path)),
                 other @ (TemplateText::Inline(_) | TemplateText::Key(_)) => other.clone(),
-            },
+            }),
             dest: template.dest.clone(),
             mode: template.mode,
             owner: owner.unwrap_or_default(),
@@ -375,6 +387,49 @@ impl FilePlan {
             check_dir: template.check_dir.clone(),
             creates_dirs: template.creates_dirs,
         })
+    }
+
+    fn from_item(item: &PathItem) -> Result<Self, UserError> {
+        let owner = item.owner.as_deref().map(user::find_owner).transpose()?;
+        Ok(Self {
+            source: FileSource::Other(item.kind.clone()),
+            dest: item.dest.clone(),
+            mode: item.mode,
+            owner: owner.unwrap_or_default(),
+            check: item.check.clone(),
+            check_dir: item.check_dir.clone(),
+            creates_dirs: item.creates_dirs,
+        })
+    }
+
+    /// Returns the path in the `source` setting, if the item has one.
+    pub(super) fn template_path(&self) -> Option<&Path> {
+        match &self.source {
+            FileSource::Template(TemplateText::File(path)) => Some(path),
+            FileSource::Template(_) | FileSource::Other(_) => None,
+        }
+    }
+
+    /// Returns whether the destination is a regular file.
+    pub(super) fn is_file(&self) -> bool {
+        matches!(
+            self.source,
+            FileSource::Template(_) | FileSource::Other(PathKind::Copy(_))
+        )
+    }
+
+    /// Returns whether the item has `copy-dir`.
+    pub(super) fn is_tree(&self) -> bool {
+        matches!(self.source, FileSource::Other(PathKind::CopyDir(_)))
+    }
+
+    /// Returns whether the item has `directory` or `copy-dir`.
+    pub(super) fn is_directory(&self) -> bool {
+        self.is_tree() || self.source == FileSource::Other(PathKind::Directory)
+    }
+
+    pub(super) fn is_absent(&self) -> bool {
+        self.source == FileSource::Other(PathKind::Absent)
     }
 
     /// Returns the places where this file is written: a temporary path in `check_dir` (if set), and

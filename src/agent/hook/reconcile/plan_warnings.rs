@@ -5,7 +5,6 @@ use std::os::unix::fs::MetadataExt;
 use super::link;
 use super::output::{self, NEW};
 use super::plan::{BALANCER_WARNING, FilePlan, StatePlan};
-use crate::agent::hook::schema::template::TemplateText;
 
 impl StatePlan {
     /// Returns the warnings for `hook check`, and for the log when the hook starts.
@@ -23,7 +22,7 @@ impl StatePlan {
             warnings.push(missing.to_string());
         }
 
-        for file in &self.files {
+        for file in self.files.iter().filter(|file| file.is_file()) {
             warnings.extend(self.warn_of_paths(file));
             warnings.extend(warn_of_missing_placeholder(file));
         }
@@ -36,7 +35,8 @@ impl StatePlan {
         let mut warnings = Vec::from_iter(link::warn(&file.dest, file.mode));
 
         for place in file.list_places() {
-            if !file.creates_dirs && place.parent().is_some_and(|directory| !directory.is_dir()) {
+            let is_created = file.creates_dirs || self.owns_directory_of(&place);
+            if !is_created && place.parent().is_some_and(|directory| !directory.is_dir()) {
                 warnings.push(output::missing_directory(&place).to_string());
             }
         }
@@ -51,7 +51,7 @@ impl StatePlan {
             ));
         }
 
-        if let TemplateText::File(source) = &file.text
+        if let Some(source) = file.template_path()
             && source.metadata().is_ok_and(|found| found.len() == 0)
         {
             warnings.push(format!(

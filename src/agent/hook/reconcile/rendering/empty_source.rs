@@ -10,7 +10,6 @@ use tokio::time::sleep;
 use super::prepare::Prepared;
 use crate::agent::hook::reconcile::output::signature;
 use crate::agent::hook::reconcile::plan::StatePlan;
-use crate::agent::hook::schema::template::TemplateText;
 use crate::agent::hook::{PrintLine, status};
 
 /// The time after which an empty template file is accepted as deliberately empty, rather than still
@@ -33,7 +32,7 @@ pub(crate) async fn wait_for_sources(
     };
 
     for (file, rendered) in plan.files.iter().zip(rendered) {
-        let TemplateText::File(source) = &file.text else {
+        let Some(source) = file.template_path() else {
             continue;
         };
         let has_content = || file.dest.metadata().is_ok_and(|found| found.len() > 0);

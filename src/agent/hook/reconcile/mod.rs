@@ -34,6 +34,7 @@ mod run;
 mod schedule;
 mod secrecy_cache;
 mod service_names;
+mod signature;
 pub(super) mod storage;
 mod versions;
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::loading::UnitFiles;
+use super::output::directory::resolve;
 use super::output::{self, Signature, WriteError};
 use super::rendering::resolver::Resolver;
 use super::schedule::Wait;
@@ -254,14 +255,6 @@ impl StatePlan {
         }
     }
 
-    /// Returns file metadata that changes whenever one of the hook's output files is edited,
-    /// replaced or removed.
-    pub(super) fn signature_of_files(&self) -> Signature {
-        let mut signature = self.signature();
-        signature.truncate(self.files.len());
-        signature
-    }
-
     /// Returns whether the hook file on disk still matches this plan.
     pub(super) fn is_file_current(&self) -> bool {
         let found = HookDirectory::open(&self.directory).and_then(|hooks| hooks.read(&self.name));
@@ -327,8 +320,6 @@ impl StatePlan {
             .iter()
             .filter_map(FilePlan::template_path)
             .map(|path| path.canonicalize().unwrap_or_default());
-        // Do not resolve output paths, because the hook does not follow symlinks when it writes.
-        let written = self.files.iter().map(|file| file.dest.clone());
 
         let retry = self.rolls_back.then(|| self.retry_path());
         let hook_file = self
@@ -339,17 +330,16 @@ impl StatePlan {
             .chain(hook_file)
             .chain([self.state.with_extension(ACCEPT)]);
 
-        output::signature(&written.chain(templates).chain(requests).collect::<Vec<_>>())
+        let mut signature = self.signature_of_files();
+        signature.extend(output::signature(
+            &templates.chain(requests).collect::<Vec<_>>(),
+        ));
+        signature
     }
 
     /// Returns the output paths, with symbolic links in their directories resolved.
     pub(crate) fn resolved_dests(&self) -> Vec<PathBuf> {
-        let resolve =
-            |dest: &Path| Some(dest.parent()?.canonicalize().ok()?.join(dest.file_name()?));
-        self.files
-            .iter()
-            .map(|file| resolve(&file.dest).unwrap_or_else(|| file.dest.components().collect()))
-            .collect()
+        self.files.iter().map(|file| resolve(&file.dest)).collect()
     }
 
     /// Returns whether the directory that contains `path` is itself an item of the hook.

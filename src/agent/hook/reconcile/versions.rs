@@ -15,6 +15,7 @@ use super::plan::StatePlan;
 use super::storage::record::RenderRecord;
 use crate::agent::hook::coverage::Coverage;
 use crate::agent::hook::schema::file::Hook;
+use crate::agent::hook::schema::path_item::PathItem;
 use crate::agent::hook::schema::template::Template;
 use crate::agent::hook::subject::Subject;
 use crate::agent::hook::v3::Warnings;
@@ -208,6 +209,13 @@ fn compare(old: &Hook, new: &Hook) -> UntriedSteps {
         find_old(template)
             .is_some_and(|earlier| earlier.mode != template.mode || earlier.owner != template.owner)
     });
+    let find_old_item =
+        |item: &PathItem| old.paths.iter().find(|earlier| earlier.dest == item.dest);
+    let has_other_access = has_other_access
+        || new.paths.iter().any(|item| {
+            find_old_item(item)
+                .is_some_and(|earlier| earlier.mode != item.mode || earlier.owner != item.owner)
+        });
     let has_other_variables = old.environment.len() != new.environment.len()
         || new
             .environment
@@ -219,6 +227,8 @@ fn compare(old: &Hook, new: &Hook) -> UntriedSteps {
 
     let has_other_file_check = new.templates.iter().any(|template| {
         template.check.as_ref() != find_old(template).and_then(|earlier| earlier.check.as_ref())
+    }) || new.paths.iter().any(|item| {
+        item.check.as_ref() != find_old_item(item).and_then(|earlier| earlier.check.as_ref())
     });
     let has_other_checks =
         old.verify != new.verify || old.files.check != new.files.check || has_other_file_check;
@@ -232,6 +242,7 @@ fn compare(old: &Hook, new: &Hook) -> UntriedSteps {
 fn has_checks(hook: &Hook) -> bool {
     hook.verify.is_some()
         || hook.files.check.is_some()
+        || hook.paths.iter().any(|item| item.check.is_some())
         || hook
             .templates
             .iter()

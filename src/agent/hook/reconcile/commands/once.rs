@@ -17,7 +17,6 @@ use tokio::time::sleep;
 
 use crate::agent::hook::event::state::StateError;
 use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Attempt, TrialRecovery};
-use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::hook::reconcile::keys::state::read_parts;
 use crate::agent::hook::reconcile::keys::tree::Tree;
 use crate::agent::hook::reconcile::output::{NEW, to_temporary};
@@ -198,12 +197,7 @@ fn is_first_run(attempt: &Attempt) -> bool {
     let has_acted = !record.has_never_passed()
         || record.had_other_key
         || !matches!(record.progress, None | Some(Progress::Settled));
-    !has_acted
-        && attempt
-            .plan
-            .signature_of_files()
-            .iter()
-            .all(Option::is_none)
+    !has_acted && attempt.plan.lacks_all_files()
 }
 
 /// Restores the last good files if they are missing. For example, files in `/run` are lost at each
@@ -226,9 +220,9 @@ async fn restore_lost_files(attempt: &mut Attempt) -> Result<(), OnceError> {
     let prepared = render(attempt).await?;
     let is_settled = matches!(attempt.record.progress, None | Some(Progress::Settled));
     let is_unchanged = prepared.files.as_ref().is_ok_and(|files| {
-        files.iter().all(|file| {
-            attempt.record.files.get(&file.dest) == Some(&digest([file.content.as_bytes()]))
-        })
+        files
+            .iter()
+            .all(|file| attempt.record.files.get(&file.dest) == Some(&file.content.to_digest()))
     });
     // Only recreate what the hook last wrote, and leave real changes to `etcd-hooks.service`. So
     // refuse if the rendered files differ, or if an earlier change has failed or is unfinished.
@@ -372,7 +366,12 @@ fn has_usable_files(plan: &StatePlan) -> bool {
 
     // Require a file to exist only if the hook has written it before. The file of a newly added
     // template may be missing until the hook gets its rollout turn.
-    let mut dests = plan.files.iter().map(|file| &file.dest);
+    let mut dests = plan
+        .files
+        .iter()
+        .filter(|file| !file.is_absent())
+        .map(|file| &file.dest);
+    let exists = |dest: &PathBuf| dest.symlink_metadata().is_ok();
     let written: Vec<&PathBuf> = dests
         .clone()
         .filter(|dest| record.files.contains_key(*dest))
@@ -381,10 +380,11 @@ fn has_usable_files(plan: &StatePlan) -> bool {
         // The state file lists no output files yet, so infer whether they were written. The hook
         // sets `is_command_pending` just before it renames its temporary files into place. If that
         // flag is set and no temporary file is left, the renames are complete.
-        let is_replaced = |dest: &PathBuf| dest.exists() && !to_temporary(dest, NEW).exists();
-        record.is_command_pending && dests.all(is_replaced)
+        let is_replaced = |dest: &PathBuf| exists(dest) && !to_temporary(dest, NEW).exists();
+        let only_removes = dests.clone().next().is_none() && !record.has_never_passed();
+        only_removes || record.is_command_pending && dests.all(is_replaced)
     } else {
-        written.iter().all(|dest| dest.exists())
+        written.iter().all(|dest| exists(dest))
     }
 }
 

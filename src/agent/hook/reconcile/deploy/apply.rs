@@ -1,7 +1,7 @@
 //! Applies a hook's rendered files to the host: checks all of them, replaces the old files, and
 //! runs the hook's command once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,22 +10,20 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use super::deferred::{DeferredWork, open_replaced};
+use super::stage::{StagedPaths, overlaps_disk_work, prepare_commit, stage};
 use crate::agent::announce::withhold::{Selection, Withholding};
 use crate::agent::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::agent::hook::event::state::Lock;
-use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::hook::reconcile::output::{
-    Difference, NewFile, Rendered, WriteError, replace_all, sync_each,
+    Content, NewFile, Rendered, WriteError, is_atomic, sync_each,
 };
 use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
 use crate::agent::hook::reconcile::rendering::prepare::{PrepareError, Prepared};
 use crate::agent::hook::reconcile::storage::backup;
-use crate::agent::hook::reconcile::storage::drift::is_left_alone;
 use crate::agent::hook::reconcile::storage::good::FileSet;
+use crate::agent::hook::reconcile::storage::owned::OwnedPaths;
 use crate::agent::hook::reconcile::storage::record::{RecordFile, RenderRecord};
-use crate::agent::hook::reconcile::storage::unchecked::{
-    UncheckedFiles, restore_old_files, to_kept_path,
-};
+use crate::agent::hook::reconcile::storage::unchecked::{UncheckedFiles, install_all};
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::tail::OutputTail;
 use crate::agent::hook::{PrintLine, elsewhere};
@@ -84,6 +82,8 @@ pub(crate) struct Change {
     tree: String,
     /// The digest of each rendered file, by destination.
     pub(crate) digests: BTreeMap<PathBuf, String>,
+    /// The paths that are removed because the hook no longer names them.
+    pruned: BTreeSet<PathBuf>,
     is_partial: bool,
     /// Whether the watched keys have changed. Used only for a hook without templates.
     has_key_changes: bool,
@@ -269,26 +269,23 @@ impl Attempt {
             files,
             is_missing,
             is_partial,
+            removals,
             ..
         } = prepared;
 
         let files = files.map_err(ApplyError::Prepare)?;
         let has_key_changes = files.is_empty() && tree != self.record.tree;
-        let digests = files.iter().map(|file| {
-            let content = digest([file.content.as_bytes()]);
-            (file.dest.clone(), content)
-        });
-        let digests: BTreeMap<_, _> = digests.collect();
 
         let plan = Arc::clone(&self.plan);
         let record = self.record.clone();
-        let Differing { files, new, edited } =
-            in_thread(move || write_new(&plan, &record, files)).await?;
-
-        let changed = files
-            .iter()
-            .filter(|(_, difference)| *difference == Difference::Content);
-        let changed: Vec<&Path> = changed.map(|(file, _)| &*file.dest).collect();
+        let StagedPaths {
+            digests,
+            changed,
+            pruned,
+            new,
+            edited,
+        } = in_thread(move || stage(&plan, &record, files, &removals)).await?;
+        let changed: Vec<&Path> = changed.iter().map(PathBuf::as_path).collect();
 
         let has_lost_access = is_partial && self.record.was_whole;
         if has_lost_access && (has_key_changes || !changed.is_empty()) {
@@ -306,7 +303,9 @@ impl Attempt {
 
         let lines = changed.iter().map(|dest| {
             let path = dest.display();
-            if self.record.files.get(*dest) == digests.get(*dest) {
+            if digests.get(*dest) == Some(&Content::Absent.to_digest()) {
+                self.describe_removal(dest)
+            } else if self.record.files.get(*dest) == digests.get(*dest) {
                 format!("{path} was changed or removed by another program; restored")
             } else {
                 format!("wrote {path} for index {index}")
@@ -320,12 +319,22 @@ impl Attempt {
             is_partial,
             has_key_changes,
             digests,
+            pruned,
             new,
             edited,
             installed: None,
             service_lock: None,
             deferred: None,
         })
+    }
+
+    fn describe_removal(&self, dest: &Path) -> String {
+        match backup::locate_removed(&self.plan, dest) {
+            Some(saved) if !dest.is_dir() => {
+                format!("removed {}; saved as {}", dest.display(), saved.display())
+            }
+            Some(_) | None => format!("removed {}", dest.display()),
+        }
     }
 
     /// Replaces the old files with the new files. If the hook has a `check`, runs it with the new
@@ -337,7 +346,7 @@ impl Attempt {
         }
 
         let mut replaced = Vec::new();
-        let is_overlapped = overlaps_disk_work(&self.plan);
+        let is_overlapped = overlaps_disk_work(&self.plan) && is_atomic(&change.new);
         if is_overlapped {
             replaced = open_replaced(&self.plan, &change.new);
         }
@@ -354,7 +363,10 @@ impl Attempt {
                 change.deferred =
                     Some(in_thread(move || DeferredWork::replace(&new, replaced)).await?);
             }
-            None => in_thread(move || replace_all(&new)).await?,
+            None => {
+                let plan = Arc::clone(&self.plan);
+                in_thread(move || install_all(plan, &new)).await?;
+            }
         }
 
         self.written = std::mem::take(&mut change.lines);
@@ -374,20 +386,9 @@ impl Attempt {
 
         let plan = Arc::clone(&self.plan);
         let is_installed = change.installed.is_some();
-        let backing_up = in_thread(move || {
-            for file in new.iter().filter(|file| file.is_backed_up) {
-                let old = if is_installed {
-                    to_kept_path(&file.old)
-                } else {
-                    file.old.to_path_buf()
-                };
-                // Skip the backup if another program has removed the old file during the checks.
-                if old.symlink_metadata().is_ok() {
-                    backup::save(&plan, &file.dest, &old).map_err(|error| file.error(error))?;
-                }
-            }
-            Ok(new)
-        });
+        let index = change.index;
+        let backing_up =
+            in_thread(move || prepare_commit(&plan, &new, index, is_installed).map(|()| new));
         let writing = async {
             let (new, synced) = tokio::join!(backing_up, in_thread(move || sync_each(unsynced)));
             synced.and(new)
@@ -436,8 +437,14 @@ impl Attempt {
         self.record.tree = change.tree;
         self.record.was_whole = !change.is_partial;
         self.record.hook.clone_from(&self.plan.hook.source);
+        self.record
+            .files
+            .retain(|dest, _| !change.pruned.contains(dest));
         self.record.end_command();
-        self.save().await
+        self.save().await?;
+
+        let plan = Arc::clone(&self.plan);
+        in_thread(move || OwnedPaths::update(&plan, OwnedPaths::finish).map(drop)).await
     }
 
     /// Decides which files to back up. Skips a file that was already replaced since the command
@@ -521,65 +528,6 @@ impl Attempt {
             Err(error) => Err(ApplyError::Lost(error.to_string())),
         }
     }
-}
-
-/// Returns whether the hook runs its `fsync` calls concurrently with other work, so that its
-/// command starts sooner.
-fn overlaps_disk_work(plan: &StatePlan) -> bool {
-    // Limit the number of files, because concurrent syncing keeps up to three extra descriptors
-    // open per file.
-    const FILES_MAX: usize = 8;
-
-    // A hook with `verify`, rollback, `rollout` or a top-level `check` might have to undo its
-    // change, so it waits for each `fsync` before the next step.
-    !plan.is_guarded() && plan.hook_check().is_none() && plan.files.len() <= FILES_MAX
-}
-
-/// The rendered files that differ from the files on disk, and the temporary files that hold their
-/// new content.
-#[derive(Default)]
-struct Differing {
-    files: Vec<(Rendered, Difference)>,
-    new: Vec<NewFile>,
-    /// The externally edited files, which `drift: report` does not overwrite.
-    edited: Vec<Rendered>,
-}
-
-fn write_new(
-    plan: &StatePlan,
-    record: &RenderRecord,
-    files: Vec<Rendered>,
-) -> Result<Differing, WriteError> {
-    // Restore the old files first, in case an earlier attempt installed new files for the hook's
-    // `check` and then failed to put the old files back.
-    restore_old_files(plan)?;
-    plan.create_directories()?;
-
-    // Do not delay `fsync` if a `check` command might execute one of the new files. Each file stays
-    // open for writing until it is synced, and Linux refuses to execute such a file.
-    let has_checks = plan.files.iter().any(|file| file.check.is_some());
-    let is_sync_delayed = overlaps_disk_work(plan) && !has_checks;
-
-    let mut differing = Differing::default();
-    for file in files {
-        let Some(difference) = file.difference()? else {
-            continue;
-        };
-
-        if difference == Difference::Content && is_left_alone(plan, record, &file) {
-            file.correct_attributes()?;
-            differing.edited.push(file);
-        } else {
-            let new = if is_sync_delayed {
-                file.write_unsynced()?
-            } else {
-                file.write_new()?
-            };
-            differing.new.push(new);
-            differing.files.push((file, difference));
-        }
-    }
-    Ok(differing)
 }
 
 /// Runs disk I/O on a blocking thread.

@@ -1,5 +1,6 @@
 //! Syncs the directories of replaced files while the hook's command is already running, to reduce
-//! latency. Hooks with `verify`, rollback or `rollout` do not use this module.
+//! latency. Hooks with `verify`, rollback or `rollout` do not use this module, and neither does a
+//! change of several paths.
 //!
 //! Deferring the sync is safe, because the state file marks the command as pending before any file
 //! is renamed. If a power failure undoes a rename, the next start writes the file again and runs
@@ -11,7 +12,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use nix::libc::{O_NOFOLLOW, O_PATH};
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 
-use crate::agent::hook::reconcile::output::{NewFile, WriteError, rename_all, sync_each};
+use crate::agent::hook::reconcile::output::{NewFile, WriteError, sync_each};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::backup;
 
@@ -54,7 +55,9 @@ impl DeferredWork {
             directories.push((file.dest.clone(), directory));
         }
 
-        rename_all(new)?;
+        for file in new {
+            file.install().map_err(|error| file.error(error))?;
+        }
         Ok(Self {
             replaced,
             syncing: spawn_blocking(move || sync_each(directories)),

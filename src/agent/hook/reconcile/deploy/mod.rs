@@ -2,6 +2,7 @@
 //!
 //! - `guard` carries out the decisions of the hook's state machine, `rollout::deployer`.
 //! - `trial` compares files, and keeps and restores the last good files.
+//! - `stage` prepares the changes to the paths.
 //! - `apply` replaces the files.
 //! - `file_checks` runs the `check` commands on the new files.
 //! - `activate` runs the hook's command and `verify`.
@@ -19,5 +20,6 @@ pub(crate) mod file_checks;
 pub(crate) mod guard;
 pub(crate) mod observer;
 pub(crate) mod process;
+pub(crate) mod stage;
 pub(crate) mod trial;
 pub(crate) mod withheld;

@@ -1,16 +1,17 @@
 //! The file operations of a trial: compares the rendered files, and keeps and restores the last good files.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::apply::{ApplyError, Attempt, Change, TrialRecovery, in_thread};
 use crate::agent::hook::environment::hook_variables;
-use crate::agent::hook::reconcile::digest::digest;
-use crate::agent::hook::reconcile::output::{Rendered, open_file, replace_all};
+use crate::agent::hook::reconcile::output::{Content, Rendered, open_file, to_digests};
 use crate::agent::hook::reconcile::rendering::prepare::Prepared;
 use crate::agent::hook::reconcile::storage::drift::is_left_alone;
 use crate::agent::hook::reconcile::storage::good::FileSet;
-use crate::agent::hook::reconcile::storage::unchecked::{has_unchecked_files, restore_old_files};
+use crate::agent::hook::reconcile::storage::owned::OwnedPaths;
+use crate::agent::hook::reconcile::storage::unchecked::{
+    has_unchecked_files, install_all, restore_old_files,
+};
 use crate::agent::rollout::deployer::Comparison;
 use crate::agent::rollout::evidence::UntriedSteps;
 
@@ -20,11 +21,21 @@ impl Attempt {
     pub(crate) async fn compare(&self, prepared: &Prepared) -> Comparison {
         let plan = Arc::clone(&self.plan);
         let record = self.record.clone();
-        let files = prepared.files.clone().ok();
+        let mut files = prepared.files.clone().ok();
+        let removals = prepared.removals.clone();
         let tree = prepared.tree.clone();
         let unsaved = self.recovery.unsaved.clone();
 
         let comparing = in_thread(move || {
+            if let Some(files) = &mut files {
+                let pruned = OwnedPaths::peek(&plan.state).list_removals(&plan, files, &removals);
+                files.extend(
+                    pruned
+                        .into_iter()
+                        .map(|dest| Rendered::new(dest, Content::Absent)),
+                );
+            }
+
             let needs_no_write =
                 |file: &Rendered| file.is_in_place() || is_left_alone(&plan, &record, file);
             let is_same = files
@@ -32,27 +43,23 @@ impl Attempt {
                 .is_some_and(|files| files.iter().all(needs_no_write))
                 && !has_unchecked_files(&plan);
 
-            let digests: BTreeMap<_, _> = files
-                .iter()
-                .flatten()
-                .map(|file| (file.dest.clone(), digest([file.content.as_bytes()])))
-                .collect();
+            let digests = to_digests(files.as_deref().unwrap_or_default());
             let good = unsaved.or_else(|| {
-                plan.rolls_back
-                    .then(|| FileSet::load(&plan, &record).ok())?
+                plan.rolls_back.then(|| {
+                    FileSet::load_with(&plan, &record, digests.keys().cloned().collect()).ok()
+                })?
             });
 
             // If the hook's definition was edited, allow a rollback even if the rendered files are
             // unchanged. The rollback still has an effect, because it runs the previous
             // definition's commands.
             let has_previous = good.is_some() && plan.find_previous(&record).is_some();
-            let mut dests = plan.files.iter().map(|file| &file.dest);
             Ok(Comparison {
                 is_current: is_same
                     && plan.find_untried_steps(&record) == UntriedSteps::None
                     && !record.is_command_pending
                     && (plan.has_templates() || tree == record.tree),
-                is_new: record.index == 0 && dests.all(|dest| dest.symlink_metadata().is_err()),
+                is_new: record.index == 0 && plan.lacks_all_files(),
                 can_remove: good.as_ref().is_some_and(FileSet::is_empty),
                 can_roll_back: has_previous
                     || good.is_some_and(|good| !good.is_empty() && !good.has_digests(&digests)),
@@ -121,7 +128,7 @@ impl Attempt {
         files: Option<FileSet>,
     ) -> Result<(), ApplyError> {
         self.recovery = TrialRecovery {
-            unsaved: files.filter(|files| files.has_digests(&self.record.files)),
+            unsaved: files.filter(|files| files.is_recorded_in(&self.record)),
             ..TrialRecovery::default()
         };
         let saved = self.save_good_files().await;
@@ -150,7 +157,8 @@ impl Attempt {
             return Ok(false);
         }
 
-        in_thread(move || replace_all(&change.new)).await?;
+        let plan = Arc::clone(&self.plan);
+        in_thread(move || install_all(plan, &change.new)).await?;
         (self.print)(Some(&self.plan.name), "restored the last good files");
         Ok(true)
     }
@@ -265,6 +273,13 @@ impl Attempt {
         in_thread(move || plan.create_directories().and(good.restore())).await?;
 
         self.record.files.extend(digests);
+        let plan = Arc::clone(&self.plan);
+        let record = self.record.clone();
+        // Ignore an error here too. The hook's next start repeats the update.
+        let _ =
+            in_thread(move || OwnedPaths::update(&plan, |owned| owned.forget_reverted(&record)))
+                .await;
+
         self.written
             .push(String::from("restored the last good files"));
         self.print_lines();

@@ -4,6 +4,9 @@
 //! A service may load every matching file in a directory, so the temporary files get names that
 //! common patterns such as `*.conf` do not match. See [`to_temporary`].
 
+pub(super) mod directory;
+pub(super) mod fault;
+mod staging;
 mod wanted;
 
 use std::ffi::OsString;
@@ -15,7 +18,6 @@ use std::path::{Path, PathBuf};
 use tempfile::TempPath;
 
 use super::digest::digest;
-use super::link::{self, NEW_FILE_MODE};
 use crate::host::atomic_file::{
     self, Attributes, Chown, MODE_BITS, Owner, UNTRUSTED, remove_if_exists,
 };
@@ -23,21 +25,23 @@ use crate::host::extended_attributes::ExtendedAttributes;
 use crate::host::target::{Missing, Target, open_target};
 use crate::template::text::TEXT_BYTES_MAX;
 
+pub(super) use fault::fault_point;
+pub(super) use staging::Staging;
 pub(crate) use wanted::{Content, Rendered, to_digests};
 
 /// The name prefix of a new file before it is renamed into place.
 pub(super) const NEW: &str = ".etcd-new-";
 
-/// The name prefix of an old file that is kept until all files are replaced.
+/// The name prefix of the old files that releases up to 0.4.0 kept during a replacement.
 const UNDO: &str = ".etcd-undo-";
 
 /// The prefix of the temporary name under which a replaced file is kept, so that it can be restored
-/// if the hook's `check` fails.
+/// if the hook's `check` or another replacement fails.
 pub(super) const KEPT: &str = ".etcd-kept-";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Difference {
-    /// The file is missing, or its content differs.
+pub(crate) enum Difference {
+    /// The path is of another kind, or its content differs.
     Content,
     /// The content matches, but the file's permissions or owner differ.
     Attributes,
@@ -81,19 +85,33 @@ impl WriteError {
     }
 }
 
-/// A temporary file with new content, in the same directory as the file to replace. Dropping this
-/// value removes the temporary file, unless it has been installed.
+/// The way in which a staged path is installed.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Operation {
+    PutFile,
+    PutLink,
+    PutDirectory,
+    /// Sets the mode and the owner of an existing directory.
+    Adjust(Option<u32>, Owner),
+    Remove,
+}
+
+/// The staged change of one path. Its new content has a temporary name in the same directory.
+/// Dropping this value removes that content, unless it has been installed.
 #[derive(Debug)]
 pub(crate) struct NewFile {
     pub(super) dest: PathBuf,
-    /// The temporary path of the new file, which is deleted on drop. Keep this field above `old`,
-    /// because the deletion needs the directory descriptor in `old` to still be open.
-    temporary: TempPath,
+    pub(super) operation: Operation,
+    /// The present name of `dest`, which differs from it inside a staged directory.
+    place: PathBuf,
+    /// The temporary path of the new content, relative to the descriptor in `old`.
+    temporary: PathBuf,
+    pub(super) was_directory: bool,
     /// The path of the old file, relative to an open directory descriptor. The descriptor keeps
     /// another user from redirecting the path by replacing the directory.
     pub(super) old: Target,
-    /// The digest of the old file, or `None` if there is no old file. The digest is empty for a
-    /// link, and for an unreadable or oversized file.
+    /// The digest of the old file, or `None` if there is no old file. The digest is empty for
+    /// an unreadable or oversized file.
     pub(super) old_digest: Option<String>,
     /// Whether to back up the old file, replacing any earlier backup.
     pub(super) is_backed_up: bool,
@@ -127,33 +145,36 @@ impl Rendered {
     ///
     /// # Errors
     ///
-    /// [`WriteError`] if the destination is a directory, a device or an unreadable file.
+    /// [`WriteError`] if the destination is a device or an unreadable file.
     pub(super) fn difference(&self) -> Result<Option<Difference>, WriteError> {
         let failed = |error| self.error(error);
+        let if_missing = (self.content != Content::Absent).then_some(Difference::Content);
         let Some(dest) = open(&self.dest).map_err(failed)? else {
-            return Ok(Some(Difference::Content));
+            return Ok(if_missing);
         };
         let found = match fs::symlink_metadata(&*dest) {
             Ok(found) => found,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(Some(Difference::Content));
-            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(if_missing),
             Err(error) => return Err(failed(error)),
         };
-
-        if found.is_dir() {
-            return Err(failed(io::ErrorKind::IsADirectory.into()));
-        }
-        if !found.is_file() && !found.is_symlink() {
+        if !found.is_file() && !found.is_symlink() && !found.is_dir() {
             return Err(failed(io::Error::other("not a regular file")));
         }
 
-        // Treat a symbolic link as different content, because the hook replaces a link with a
-        // regular file instead of following it.
-        if !found.is_file()
-            || found.len() != self.content.as_bytes().len() as u64
-            || read_file(&dest).map_err(failed)? != self.content.as_bytes()
-        {
+        // A symbolic link is never followed, so it differs from the file or directory behind it.
+        let has_content = match &self.content {
+            Content::File(bytes) => {
+                found.is_file()
+                    && found.len() == bytes.len() as u64
+                    && read_file(&dest).map_err(failed)? == bytes[..]
+            }
+            Content::Directory => found.is_dir(),
+            Content::Link(target) => {
+                fs::read_link(&*dest).is_ok_and(|present| present.as_os_str() == target.as_os_str())
+            }
+            Content::Absent => false,
+        };
+        if !has_content {
             return Ok(Some(Difference::Content));
         }
 
@@ -164,57 +185,6 @@ impl Rendered {
     /// Applies the template's `mode` and `owner` to the file on disk, without changing its content.
     pub(super) fn correct_attributes(&self) -> Result<(), WriteError> {
         correct_attributes(&self.dest, self.mode, self.owner)
-    }
-
-    /// Writes the new file beside the old one, sets its permissions and owner, and syncs it.
-    ///
-    /// # Errors
-    ///
-    /// [`WriteError`] if the file cannot be created or written, or if its owner cannot be set.
-    pub(super) fn write_new(&self) -> Result<NewFile, WriteError> {
-        let mut new = self.write_unsynced()?;
-        new.sync().map_err(|error| self.error(error))?;
-        new.unsynced = None;
-        Ok(new)
-    }
-
-    /// Writes the new file like [`Rendered::write_new`], but leaves the sync to the caller. Until
-    /// it is synced, the file stays open for writing, and so cannot be executed.
-    pub(super) fn write_unsynced(&self) -> Result<NewFile, WriteError> {
-        self.try_write_new().map_err(|error| self.error(error))
-    }
-
-    fn try_write_new(&self) -> io::Result<NewFile> {
-        let old = open(&self.dest)?.ok_or_else(|| missing_directory(&self.dest))?;
-        let found = fs::symlink_metadata(&*old).ok();
-        let old_digest = found.as_ref().map(|found| digest_file(&old, found));
-
-        let (inherited, extended) = match found {
-            Some(found) if found.is_symlink() => link::inherit(&self.dest),
-            Some(found) if found.is_file() => (
-                Attributes::from_metadata(&found, Chown::Required),
-                read_extended(&old)?,
-            ),
-            Some(_) | None => (Attributes::from_mode(NEW_FILE_MODE), None),
-        };
-        let attributes = override_attributes(inherited, self.mode, self.owner);
-
-        let temporary = atomic_file::reserve(to_temporary(&old, NEW))?;
-        let (file, _) = atomic_file::create_unsynced(
-            &temporary,
-            self.content.as_bytes(),
-            attributes,
-            extended.as_ref(),
-        )?;
-        Ok(NewFile {
-            dest: self.dest.clone(),
-            is_backed_up: old_digest.is_some(),
-            link_warning: link::warn(&self.dest, Some(attributes.mode)),
-            old_digest,
-            unsynced: Some(file),
-            temporary,
-            old,
-        })
     }
 
     fn error(&self, error: io::Error) -> WriteError {
@@ -230,6 +200,10 @@ pub(super) fn correct_attributes(
 ) -> Result<(), WriteError> {
     let correct = || {
         let target = open(dest)?.ok_or_else(|| missing_directory(dest))?;
+        if directory::exists(&target) {
+            return directory::adjust(&target, mode, owner);
+        }
+
         let file = open_file(&target)?;
         let found = file.metadata()?;
         if has_attributes(&found, mode, owner) {
@@ -265,9 +239,16 @@ pub(super) fn has_attributes(found: &Metadata, mode: Option<u32>, owner: Owner) 
     mode.is_none_or(|mode| mode == found.mode() & MODE_BITS) && owner.is_owner_of(found)
 }
 
-/// Returns the digest of a file's content. Returns an empty string for a link, an unreadable file,
-/// or a file above the size limit for rendered files.
-pub(super) fn digest_file(path: &Path, found: &Metadata) -> String {
+/// Returns the digest of what is at `path`, as [`Content::to_digest`] does. Returns an empty string
+/// for an unreadable file, or a file above the size limit for rendered files.
+pub(super) fn digest_path(path: &Path, found: &Metadata) -> String {
+    if found.is_dir() {
+        return Content::Directory.to_digest();
+    }
+    if let Ok(target) = fs::read_link(path) {
+        return Content::Link(target).to_digest();
+    }
+
     if found.len() > TEXT_BYTES_MAX as u64 {
         return String::new();
     }
@@ -308,7 +289,7 @@ impl NewFile {
                     digest([self.dest.as_os_str().as_encoded_bytes()])
                 ),
             ),
-            None => beside(&self.dest, NEW),
+            None => beside(&self.place, NEW),
         };
 
         let target = open(&path)?.ok_or_else(|| missing_directory(&path))?;
@@ -347,66 +328,49 @@ impl NewFile {
         self.unsynced.iter().try_for_each(fs::File::sync_all)
     }
 
-    fn undo_path(&self) -> PathBuf {
-        to_temporary(&self.old, UNDO)
+    /// Syncs and closes the new file. A file that is open for writing cannot be executed.
+    pub(super) fn close(&mut self) -> Result<(), WriteError> {
+        self.sync().map_err(|error| self.error(error))?;
+        self.unsynced = None;
+        Ok(())
     }
 
-    /// Syncs the new file, renames it into place, and syncs the directory. Keeps no backup of the
-    /// old file, so the caller must save one first.
+    /// Returns whether the old path must be removed, because no rename can replace it.
+    pub(super) fn needs_clearing(&self) -> bool {
+        match self.operation {
+            Operation::PutFile | Operation::PutLink => self.was_directory,
+            Operation::PutDirectory | Operation::Remove => true,
+            Operation::Adjust(..) => false,
+        }
+    }
+
+    /// Puts the new content in place. The caller must keep and clear the old path first, and sync
+    /// the directory afterwards.
     pub(super) fn install(&self) -> io::Result<()> {
         self.sync()?;
-        install(&self.temporary, &self.old)?;
-        atomic_file::sync_directory_of(&self.old)
-    }
-
-    fn replace(&self) -> io::Result<()> {
-        self.sync()?;
-        duplicate(&self.old, &self.undo_path())?;
-        install(&self.temporary, &self.old)
-    }
-
-    /// Undoes [`NewFile::replace`].
-    fn restore(&self) -> io::Result<()> {
-        match install(&self.undo_path(), &self.old) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => remove_if_exists(&self.old),
-            restored => restored,
+        match self.operation {
+            Operation::PutFile | Operation::PutLink | Operation::PutDirectory => {
+                install(&self.temporary, &self.old)
+            }
+            Operation::Adjust(mode, owner) => directory::adjust(&self.old, mode, owner),
+            Operation::Remove => Ok(()),
         }
     }
 }
 
 impl Drop for NewFile {
     fn drop(&mut self) {
-        let _ = fs::remove_file(self.undo_path());
+        let _ = directory::remove_temporary(&self.temporary);
     }
 }
 
-/// Replaces all old files with the new files. If one replacement fails, the earlier replacements are undone.
-///
-/// # Errors
-///
-/// [`WriteError`] for the first file that could not be replaced.
-pub(super) fn replace_all(files: &[NewFile]) -> Result<(), WriteError> {
-    rename_all(files)?;
-    let sync = |file: &NewFile| {
-        atomic_file::sync_directory_of(&file.old).map_err(|error| file.error(error))
-    };
-    files.iter().try_for_each(sync)
-}
-
-/// Renames the new files over the old ones. If one rename fails, the earlier ones are undone.
-/// Unlike [`replace_all`], does not sync the directories.
-pub(super) fn rename_all(files: &[NewFile]) -> Result<(), WriteError> {
-    for (index, file) in files.iter().enumerate() {
-        let Err(error) = file.replace() else {
-            continue;
-        };
-
-        for replaced in files.iter().take(index) {
-            replaced.restore().map_err(|error| replaced.error(error))?;
-        }
-        return Err(file.error(error));
+/// Returns whether installing `new` takes at most one rename, and so is atomic without a journal.
+pub(super) fn is_atomic(new: &[NewFile]) -> bool {
+    match new {
+        [] => true,
+        [file] => matches!(file.operation, Operation::PutFile) && !file.was_directory,
+        _ => false,
     }
-    Ok(())
 }
 
 /// Syncs open files or directories to disk. Each comes with the path to report if its sync fails.
@@ -423,12 +387,13 @@ pub(super) type Signature = Vec<Option<[u64; 4]>>;
 
 /// Returns the inode, size and ctime of each file, for detecting changes.
 pub(super) fn signature(paths: &[PathBuf]) -> Signature {
-    let of_file = |path: &PathBuf| {
-        let found = fs::symlink_metadata(path).ok()?;
-        let changed = [found.ctime(), found.ctime_nsec()].map(i64::cast_unsigned);
-        Some([found.ino(), found.len(), changed[0], changed[1]])
-    };
+    let of_file = |path: &PathBuf| Some(sign(&fs::symlink_metadata(path).ok()?));
     paths.iter().map(of_file).collect()
+}
+
+pub(super) fn sign(found: &Metadata) -> [u64; 4] {
+    let changed = [found.ctime(), found.ctime_nsec()].map(i64::cast_unsigned);
+    [found.ino(), found.len(), changed[0], changed[1]]
 }
 
 pub(super) fn missing_directory(dest: &Path) -> io::Error {
@@ -440,6 +405,7 @@ pub(super) fn missing_directory(dest: &Path) -> io::Error {
 
 /// Renames a file over another. A mount point cannot be replaced, so it is overwritten in place.
 pub(super) fn install(from: &Path, to: &Path) -> io::Result<()> {
+    fault_point()?;
     match fs::rename(from, to) {
         Err(error) if atomic_file::is_mount_point(to, &error) => {}
         renamed => return renamed,
@@ -452,6 +418,7 @@ pub(super) fn install(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Hard-links `from` to `to`, or copies the file if linking fails. Returns whether `from` exists.
 pub(super) fn duplicate(from: &Path, to: &Path) -> io::Result<bool> {
+    fault_point()?;
     remove_if_exists(to)?;
     match fs::hard_link(from, to) {
         Ok(()) => Ok(true),
@@ -483,7 +450,7 @@ pub(super) fn remove_temporaries(dest: &Path) -> io::Result<()> {
         .iter()
         .flatten()
         .filter(|path| path.symlink_metadata().is_ok());
-    found.try_for_each(fs::remove_file)
+    found.try_for_each(|path| directory::remove_temporary(path))
 }
 
 /// Reads the extended attributes of `path`. Returns `None` if it is missing or is not a regular

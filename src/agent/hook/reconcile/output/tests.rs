@@ -36,7 +36,7 @@ fn a_file_is_replaced_and_keeps_its_permissions() {
     );
     let new = file.write_new().expect("written");
     assert_eq!(fs::read_to_string(&path).expect("text"), "old");
-    replace_all(&[new]).expect("replaced");
+    new.install().expect("replaced");
     assert_eq!(fs::read_to_string(&path).expect("text"), "new");
     assert_eq!(
         fs::metadata(&path).expect("it exists").mode() & 0o777,
@@ -55,20 +55,6 @@ fn a_file_is_replaced_and_keeps_its_permissions() {
 }
 
 #[test]
-fn all_files_are_replaced_or_none() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let [first, new, bad] = ["first", "new", "bad"].map(|name| directory.path().join(name));
-    fs::write(&first, "old").expect("written");
-    let files = [&first, &new, &bad].map(|path| rendered(path, "x").write_new().expect("written"));
-    fs::create_dir(&bad).expect("made");
-    assert!(replace_all(&files).is_err());
-    drop(files);
-    assert_eq!(fs::read_to_string(&first).expect("text"), "old");
-    assert_eq!(names(directory.path()), ["bad", "first"]);
-    assert!(rendered(&bad, "x").difference().is_err());
-}
-
-#[test]
 fn a_link_is_replaced_and_not_followed() {
     let directory = tempfile::tempdir().expect("a directory");
     let [link, target] = ["link", "target"].map(|name| directory.path().join(name));
@@ -79,7 +65,10 @@ fn a_link_is_replaced_and_not_followed() {
         file.difference().expect("readable"),
         Some(Difference::Content)
     );
-    replace_all(&[file.write_new().expect("written")]).expect("replaced");
+    file.write_new()
+        .expect("written")
+        .install()
+        .expect("replaced");
     assert!(fs::symlink_metadata(&link).expect("it exists").is_file());
 }
 

@@ -53,6 +53,11 @@ impl Content {
         }
     }
 
+    /// Returns whether a result of [`Content::to_digest`] is that of a file.
+    pub(crate) fn is_file_digest(digest: &str) -> bool {
+        digest.bytes().all(|byte| byte.is_ascii_hexdigit())
+    }
+
     /// Returns the digest that the state file stores. Different kinds never share a digest.
     pub(crate) fn to_digest(&self) -> String {
         match self {

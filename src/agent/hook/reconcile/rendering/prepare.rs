@@ -12,6 +12,7 @@ use crate::agent::hook::reconcile::output::{Content, Rendered, Signature};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::claim::ClaimError;
 use crate::agent::hook::reconcile::storage::origin::find_hold;
+use crate::agent::hook::reconcile::storage::owned::Removals;
 use crate::agent::hook::status::Hold;
 use crate::client::{Client, RecordError};
 use crate::fleet::hook_keys::SOURCE_NAME;
@@ -45,6 +46,7 @@ pub(crate) struct Prepared {
     /// running.
     pub(crate) is_outdated: bool,
     pub(crate) files: Result<Vec<Rendered>, Arc<PrepareError>>,
+    pub(crate) removals: Removals,
     /// The templates' warnings. They never quote a key's value, which may be secret.
     pub(crate) warnings: Vec<String>,
     /// The keys whose values the template test `backend` has rejected.
@@ -150,6 +152,7 @@ impl Prepared {
             gap: tree.find_gap(),
             hold: find_hold(plan, tree, files.as_deref().ok()),
             files: files.map_err(Arc::new),
+            removals: Removals::from_tree(tree),
             warnings,
             skipped_keys,
             digest,

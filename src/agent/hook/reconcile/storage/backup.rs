@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
+use super::owned::OwnedPaths;
 use super::record::RenderRecord;
 use super::unchecked::restore_old_files;
 use crate::agent::hook::reconcile::output::{self, NEW};
@@ -23,10 +24,24 @@ const OLD: &str = ".etcd-old-";
 /// A file on a tmpfs may contain secrets that must stay off the disk. For such a file, returns
 /// `None` if the backup would be on a disk.
 pub(crate) fn locate(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
-    let directory = plan.state.with_file_name("backups");
+    locate_in("backups", plan, dest)
+}
+
+/// Returns the path at which `dest` is saved when it is removed. No backup overwrites that copy.
+pub(crate) fn locate_removed(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
+    locate_in("removed", plan, dest)
+}
+
+fn locate_in(directory: &str, plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
+    let directory = plan.state.with_file_name(directory);
     let mut path = directory.join(dest.strip_prefix("/").ok()?);
     path.as_mut_os_string().push("~");
-    (!is_in_memory(dest) || is_in_memory(&plan.state)).then_some(path)
+
+    // The file's own directory may already have been moved aside.
+    let nearest = dest
+        .ancestors()
+        .find(|above| above.parent().is_some_and(Path::is_dir));
+    (!nearest.is_some_and(is_in_memory) || is_in_memory(&plan.state)).then_some(path)
 }
 
 /// Returns whether the directory of a file is on a tmpfs.
@@ -36,11 +51,21 @@ pub(crate) fn is_in_memory(file: &Path) -> bool {
 
 /// Copies `source` to the backup path of `dest`, atomically and durably.
 pub(crate) fn save(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<()> {
-    let Some(path) = locate(plan, dest) else {
+    save_as(locate(plan, dest), source)
+}
+
+/// Saves `source` as the last content of the removed file `dest`.
+pub(crate) fn save_removed(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<()> {
+    save_as(locate_removed(plan, dest), source)
+}
+
+fn save_as(path: Option<PathBuf>, source: &Path) -> io::Result<()> {
+    let Some(path) = path else {
         return Ok(());
     };
 
     let write = || {
+        output::fault_point()?;
         // Make the backup's directory private (0700), because the original file may be protected
         // only by its own directory's permissions.
         let directory = path.parent().unwrap_or(&path);
@@ -75,8 +100,14 @@ pub(crate) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<
         Err(error) => return vec![format!("warning: {error}")],
     }
 
-    let dests = plan.files.iter().map(|file| &file.dest);
-    for dest in dests.clone() {
+    if let Err(error) = OwnedPaths::update(plan, |owned| owned.forget_reverted(record)) {
+        lines.push(format!("warning: {error}"));
+    }
+
+    let dests = OwnedPaths::peek(&plan.state).list_managed(plan);
+    let is_reachable =
+        |dest: &&PathBuf| !output::directory::is_unreachable(dest, |above| dests.contains(above));
+    for dest in dests.iter().filter(is_reachable) {
         if let Err(error) = output::remove_temporaries(dest) {
             let dest = dest.display();
             lines.push(format!(
@@ -86,7 +117,9 @@ pub(crate) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<
     }
 
     let directories: BTreeSet<_> = dests
+        .iter()
         .chain(record.files.keys())
+        .filter(is_reachable)
         .filter_map(|dest| dest.parent())
         .collect();
 

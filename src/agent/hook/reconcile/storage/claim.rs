@@ -4,12 +4,24 @@
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use super::record::{RecordFile, RenderRecord};
 use crate::agent::hook::event::state::StateError;
 use crate::agent::hook::lock_file;
 use crate::agent::hook::reconcile::digest::digest;
+use crate::agent::hook::reconcile::output::directory::resolve;
 use crate::agent::hook::reconcile::plan::StatePlan;
+
+/// The destinations of all hooks of this process, including those that hold no locks yet.
+static DECLARED: Mutex<Vec<Declared>> = Mutex::new(Vec::new());
+
+struct Declared {
+    hook: String,
+    state: PathBuf,
+    resolved: PathBuf,
+    is_tree: bool,
+}
 
 /// A failure to lock an output file for one hook.
 #[derive(Debug, thiserror::Error)]
@@ -18,6 +30,43 @@ pub(crate) enum ClaimError {
     Taken(PathBuf, String),
     #[error("cannot lock {0}: {1}")]
     Lock(PathBuf, io::Error),
+}
+
+/// Replaces the list of defined hooks. Call this before any of them starts, so that a file that
+/// moves between two hooks is not pruned meanwhile.
+pub(crate) fn declare(plans: &[&StatePlan]) {
+    let mut declared = Vec::new();
+    for plan in plans {
+        declared.extend(plan.files.iter().map(|file| Declared {
+            hook: plan.name.clone(),
+            state: plan.state.clone(),
+            resolved: resolve(&file.dest),
+            is_tree: file.is_tree(),
+        }));
+    }
+    *DECLARED.lock().unwrap_or_else(PoisonError::into_inner) = declared;
+}
+
+/// Returns the hook that has `resolved` as a destination or in a copied tree, unless that is the
+/// hook with the state file `state`. Of nested destinations, the innermost counts.
+pub(crate) fn find_declaring_hook(state: &Path, resolved: &Path) -> Option<String> {
+    let declared = DECLARED.lock().unwrap_or_else(PoisonError::into_inner);
+    let innermost = declared
+        .iter()
+        .filter(|item| {
+            item.resolved == resolved || item.is_tree && resolved.starts_with(&item.resolved)
+        })
+        .max_by_key(|item| (item.resolved.as_os_str().len(), item.state == state))?;
+    (innermost.state != state).then(|| innermost.hook.clone())
+}
+
+/// Refuses a path in a copied tree that another hook writes. Only the tree's root has a lock.
+pub(crate) fn check_tree_path(plan: &StatePlan, dest: &Path) -> Result<(), ClaimError> {
+    let is_in_tree = plan.find_item(dest).is_some_and(|item| item.dest != dest);
+    if is_in_tree && let Some(hook) = find_declaring_hook(&plan.state, &resolve(dest)) {
+        return Err(ClaimError::Taken(dest.to_owned(), hook));
+    }
+    Ok(())
 }
 
 /// Takes an exclusive lock for each output file. If one lock fails, none is kept. Closing the

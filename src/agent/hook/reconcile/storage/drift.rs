@@ -12,8 +12,7 @@ use std::path::{Path, PathBuf};
 use super::backup::is_in_memory;
 use super::good::FileSet;
 use super::record::{Deviation, ForeignChange, RenderRecord};
-use crate::agent::hook::reconcile::digest::digest;
-use crate::agent::hook::reconcile::output::{self, Rendered, Signature, WriteError};
+use crate::agent::hook::reconcile::output::{self, Content, Rendered, Signature, WriteError};
 use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
 use crate::fleet::report::Drift;
 
@@ -58,7 +57,7 @@ impl DriftDetector {
         self.written.clone_from(&record.files);
 
         let mut changes = BTreeMap::new();
-        for file in &plan.files {
+        for file in &list_written(plan, record) {
             let found = record
                 .find_written(&file.dest)
                 .and_then(|written| self.find_change(file, written, now));
@@ -81,7 +80,9 @@ impl DriftDetector {
                 found.ctime().try_into().unwrap_or(now),
             ),
             Err(error)
-                if error.kind() == ErrorKind::NotFound && !self.is_lost_by_reboot(&file.dest) =>
+                if error.kind() == ErrorKind::NotFound
+                    && written != Content::Absent.to_digest()
+                    && !self.is_lost_by_reboot(&file.dest) =>
             {
                 (Deviation::Removed, now)
             }
@@ -100,11 +101,11 @@ impl DriftDetector {
         let had_attributes = self.seen.entry(file.dest.clone()).or_default();
         *had_attributes |= has_attributes;
 
-        if !found.is_file() {
+        let content = output::digest_path(&file.dest, found);
+        let is_editable = found.is_file() && Content::is_file_digest(written);
+        if content != written && !is_editable {
             return Some(Deviation::Removed);
         }
-
-        let content = output::digest_file(&file.dest, found);
         if content != written {
             return Some(Deviation::Content(content));
         }
@@ -122,11 +123,41 @@ impl DriftDetector {
     }
 }
 
+/// Returns the settings of each path that the hook has written and still names.
+fn list_written(plan: &StatePlan, record: &RenderRecord) -> Vec<FilePlan> {
+    let mut written = Vec::new();
+    for (dest, digest) in &record.files {
+        let Some(item) = plan.find_item(dest) else {
+            continue;
+        };
+        if is_behind_link(record, dest) {
+            continue;
+        }
+
+        // The `mode` of a copied tree applies to its files.
+        let has_mode = !item.is_tree() || Content::is_file_digest(digest);
+        written.push(FilePlan {
+            dest: dest.clone(),
+            mode: if has_mode { item.mode } else { None },
+            ..item.clone()
+        });
+    }
+    written
+}
+
+fn is_behind_link(record: &RenderRecord, dest: &Path) -> bool {
+    dest.ancestors()
+        .skip(1)
+        .any(|above| record.files.contains_key(above) && above.is_symlink())
+}
+
 /// Returns whether `drift: report` forbids overwriting a file. With that setting, external edits
 /// are kept until the template produces different content than the hook last wrote.
 pub(crate) fn is_left_alone(plan: &StatePlan, record: &RenderRecord, file: &Rendered) -> bool {
     plan.leaves_edits()
-        && record.find_written(&file.dest) == Some(digest([file.content.as_bytes()]).as_str())
+        && matches!(file.content, Content::File(_))
+        && record.find_written(&file.dest) == Some(file.content.to_digest().as_str())
+        && !is_behind_link(record, &file.dest)
         && file
             .dest
             .symlink_metadata()
@@ -143,7 +174,7 @@ pub(crate) fn correct_attributes(
     record: &RenderRecord,
 ) -> Result<(), WriteError> {
     let mut result = Ok(());
-    for file in &plan.files {
+    for file in &list_written(plan, record) {
         let Some(change) = record.drift.get(&file.dest) else {
             continue;
         };

@@ -4,7 +4,7 @@
 //! The hook's per-file backups cannot be used for a rollback: they may contain edits by other
 //! programs, and are not replaced as a set.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, symlink};
@@ -16,16 +16,17 @@ use serde::{Deserialize, Serialize};
 
 use super::backup;
 use super::lineage::{Contents, Lineage};
+use super::owned::OwnedPaths;
 use super::record::RenderRecord;
-use crate::agent::hook::reconcile::digest::digest;
-use crate::agent::hook::reconcile::output::{self, NEW, Rendered, WriteError};
+use crate::agent::hook::reconcile::output::{self, Content, NEW, Rendered, WriteError, directory};
 use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
 use crate::host::atomic_file::{self, Attributes, Chown, MODE_BITS, Owner};
 use crate::host::extended_attributes::ExtendedAttributes;
 use crate::template::text::TEXT_BYTES_MAX;
 
-/// The version of the `NAME.good` file format.
-const FORMAT: u32 = 1;
+/// The version of the `NAME.good` file format. A set without directories is still written in format
+/// 1, which release 0.4.0 reads.
+const FORMAT: u32 = 2;
 
 /// A snapshot of a hook's output files, by path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +43,11 @@ pub(crate) struct FileSet {
 enum Entry {
     Absent,
     Link(PathBuf),
+    Directory {
+        mode: u32,
+        user: u32,
+        group: u32,
+    },
     File {
         base64: String,
         mode: u32,
@@ -64,12 +70,22 @@ impl FileSet {
     /// Reads the hook's output files as they currently are on disk.
     pub(crate) fn capture(plan: &StatePlan) -> Result<Self, WriteError> {
         let mut set = Self::default();
-        set.complete(plan, &RenderRecord::default())?;
+        let dests = OwnedPaths::peek(&plan.state).list_managed(plan);
+        set.complete(plan, &RenderRecord::default(), &dests)?;
         Ok(set)
     }
 
     /// Reads the last good files. For a path that has no saved version yet, uses the file that is on disk.
     pub(crate) fn load(plan: &StatePlan, record: &RenderRecord) -> Result<Self, WriteError> {
+        Self::load_with(plan, record, BTreeSet::new())
+    }
+
+    /// Does the same as [`FileSet::load`], and also covers `dests`, which are not staged yet.
+    pub(crate) fn load_with(
+        plan: &StatePlan,
+        record: &RenderRecord,
+        mut dests: BTreeSet<PathBuf>,
+    ) -> Result<Self, WriteError> {
         let path = plan.good_path();
         let mut set = match fs::read(&path) {
             Ok(bytes) => Self::parse(&bytes),
@@ -78,25 +94,36 @@ impl FileSet {
         }
         .map_err(|error| WriteError::reading(&path, error))?;
 
-        set.files
-            .retain(|dest, _| plan.files.iter().any(|file| file.dest == *dest));
-        set.complete(plan, record)?;
+        dests.extend(OwnedPaths::peek(&plan.state).list_managed(plan));
+        set.files.retain(|dest, _| dests.contains(dest));
+        set.complete(plan, record, &dests)?;
 
         // The saved `set` can be outdated, if a full disk kept it from being updated. Use the files
         // on disk instead, provided that they are exactly what the hook last applied.
+        let mut present = Self::default();
         if !record.is_command_pending
-            && !set.has_digests(&record.files)
-            && let Ok(present) = Self::capture(plan)
-            && present.has_digests(&record.files)
+            && !set.is_recorded_in(record)
+            && present.complete(plan, record, &dests).is_ok()
+            && present.is_recorded_in(record)
         {
             return Ok(present);
         }
         Ok(set)
     }
 
+    /// Returns whether this set is what the hook last applied.
+    pub(crate) fn is_recorded_in(&self, record: &RenderRecord) -> bool {
+        self.files
+            .iter()
+            .all(|(dest, entry)| match record.files.get(dest) {
+                Some(digest) => entry.has(digest),
+                None => *entry == Entry::Absent && !record.files.is_empty(),
+            })
+    }
+
     fn parse(bytes: &[u8]) -> io::Result<Self> {
         let set = serde_json::from_slice::<Self>(bytes).ok();
-        set.filter(|set| set.format == FORMAT).ok_or_else(|| {
+        set.filter(|set| (1..=FORMAT).contains(&set.format)).ok_or_else(|| {
             io::Error::other(
                 "it is damaged or of a later release; remove it to take the present files as the last good ones",
             )
@@ -111,6 +138,7 @@ impl FileSet {
             if fs::read(&path).is_ok_and(|found| found == bytes) {
                 return Ok(());
             }
+            output::fault_point()?;
             atomic_file::write(&path, &bytes, atomic_file::PRIVATE).map(drop)
         };
         write().map_err(|error| WriteError::new(&path, error))
@@ -118,15 +146,26 @@ impl FileSet {
 
     /// Adds each output file that is not yet in this rollback set, by reading the file from disk.
     /// If an unfinished change has already replaced the file, reads its backup instead.
-    fn complete(&mut self, plan: &StatePlan, record: &RenderRecord) -> Result<(), WriteError> {
-        self.format = FORMAT;
-        for file in &plan.files {
-            if let Some(good) = self.files.get_mut(&file.dest) {
+    fn complete(
+        &mut self,
+        plan: &StatePlan,
+        record: &RenderRecord,
+        dests: &BTreeSet<PathBuf>,
+    ) -> Result<(), WriteError> {
+        let read = |dest: &Path| {
+            if directory::is_unreachable(dest, |above| dests.contains(above)) {
+                return Ok(Entry::Absent);
+            }
+            Entry::read(dest)
+        };
+
+        for dest in dests {
+            if let Some(good) = self.files.get_mut(dest) {
                 // If the file still has its last good content, save its current attributes. A
                 // rollback then preserves any `chmod` or `setfacl` that was run since the content
                 // was saved.
                 if !record.is_command_pending
-                    && let Ok(found) = Entry::read(&file.dest)
+                    && let Ok(found) = read(dest)
                     && found.has_content_of(good)
                 {
                     *good = found;
@@ -134,14 +173,17 @@ impl FileSet {
                 continue;
             }
 
-            let mut entry = Entry::read(&file.dest)?;
-            let working = record.working.get(&file.dest);
+            let mut entry = read(dest)?;
+            let working = record.working.get(dest);
             if record.is_command_pending && working.is_some_and(|digest| !entry.has(digest)) {
-                let backup = backup::locate(plan, &file.dest);
+                let backup = backup::locate(plan, dest);
                 entry = backup.map_or(Ok(entry), |path| Entry::read(&path))?;
             }
-            self.files.insert(file.dest.clone(), entry);
+            self.files.insert(dest.clone(), entry);
         }
+
+        let has_directories = self.files.values().any(Entry::is_directory);
+        self.format = if has_directories { FORMAT } else { 1 };
         Ok(())
     }
 
@@ -165,17 +207,20 @@ impl FileSet {
                 // that write.
                 let written = record.find_written(dest);
                 let was_written = written.is_some_and(|digest| good.has(digest));
-                let is_edited = match Entry::read(dest) {
-                    Ok(found @ Entry::File { .. }) => !found.has_content_of(good),
-                    Ok(Entry::Absent | Entry::Link(_)) | Err(_) => false,
-                };
+                let is_edited = matches!(good, Entry::File { .. })
+                    && match Entry::read(dest) {
+                        Ok(found @ Entry::File { .. }) => !found.has_content_of(good),
+                        Ok(Entry::Absent | Entry::Link(_) | Entry::Directory { .. }) | Err(_) => {
+                            false
+                        }
+                    };
                 !(was_written && is_edited)
             });
         }
         self
     }
 
-    /// Returns the digest of each file in this set. The digest of a link or of a missing file is empty.
+    /// Returns the digest of each path in this set.
     pub(crate) fn to_digests(&self) -> BTreeMap<PathBuf, String> {
         let files = self.files.iter();
         files
@@ -227,10 +272,9 @@ impl FileSet {
         self.lineage = lineage;
 
         for (dest, entry) in &mut self.files {
-            let Entry::File { base64, .. } = entry else {
-                return None;
-            };
-            *base64 = contents.remove(dest)?;
+            if let Entry::File { base64, .. } = entry {
+                *base64 = contents.remove(dest)?;
+            }
         }
         contents.is_empty().then_some(self)
     }
@@ -238,7 +282,7 @@ impl FileSet {
     fn to_contents(&self) -> Contents {
         let contents = self.files.iter().filter_map(|(dest, entry)| match entry {
             Entry::File { base64, .. } => Some((dest.clone(), base64.clone())),
-            Entry::Absent | Entry::Link(_) => None,
+            Entry::Absent | Entry::Link(_) | Entry::Directory { .. } => None,
         });
         contents.collect()
     }
@@ -246,9 +290,12 @@ impl FileSet {
     /// Returns whether the template's `mode` or `owner` differs from that of the file's last good version.
     pub(crate) fn has_other_attributes(plan: &StatePlan, file: &FilePlan) -> bool {
         let saved = fs::read(plan.good_path()).and_then(|bytes| Self::parse(&bytes));
-        let Some(Entry::File {
-            mode, user, group, ..
-        }) = saved.unwrap_or_default().files.remove(&file.dest)
+        let Some(
+            Entry::File {
+                mode, user, group, ..
+            }
+            | Entry::Directory { mode, user, group },
+        ) = saved.unwrap_or_default().files.remove(&file.dest)
         else {
             return false;
         };
@@ -273,26 +320,61 @@ impl FileSet {
     pub(crate) fn is_within(&self, other: &Self) -> bool {
         self.files.iter().all(|(dest, entry)| {
             let found = other.files.get(dest);
-            found.is_some_and(|found| found.has_content_of(entry))
+            // A rollback leaves a new directory in which the service has stored files.
+            let is_left = |found: &Entry| *entry == Entry::Absent && found.is_directory();
+            found.is_some_and(|found| found.has_content_of(entry) || is_left(found))
         })
     }
 
     /// Restores each file to its saved version, and syncs it to disk. If one file fails, the other
     /// files are still restored.
     pub(crate) fn restore(&self) -> Result<(), WriteError> {
-        let results = self.files.iter().map(|(dest, entry)| {
-            if Entry::read(dest).is_ok_and(|found| found == *entry) {
-                return Ok(());
+        let is_unreachable =
+            |dest: &Path| directory::is_unreachable(dest, |above| self.files.contains_key(above));
+        let mut result = Ok(());
+
+        // Remove paths from the bottom up, and then write paths from the top down.
+        for (dest, entry) in self.files.iter().rev() {
+            if !is_unreachable(dest) {
+                result = result.and(
+                    entry
+                        .clear(dest)
+                        .map_err(|error| WriteError::new(dest, error)),
+                );
             }
-            entry
-                .write(dest)
-                .map_err(|error| WriteError::new(dest, error))
-        });
-        results.collect::<Vec<_>>().into_iter().collect()
+        }
+        for (dest, entry) in &self.files {
+            // A path is unreachable only if restoring its directory has just failed.
+            let is_skipped = *entry == Entry::Absent || is_unreachable(dest);
+            if !is_skipped && !Entry::read(dest).is_ok_and(|found| found == *entry) {
+                result = result.and(
+                    entry
+                        .write(dest)
+                        .map_err(|error| WriteError::new(dest, error)),
+                );
+            }
+        }
+        result
     }
 }
 
 impl Entry {
+    fn is_directory(&self) -> bool {
+        matches!(self, Self::Directory { .. })
+    }
+
+    /// Removes what is at `dest`, unless this entry can be written over it.
+    fn clear(&self, dest: &Path) -> io::Result<()> {
+        let is_in_the_way = dest
+            .symlink_metadata()
+            .is_ok_and(|found| *self == Self::Absent || self.is_directory() != found.is_dir());
+        if is_in_the_way && let Some(path) = output::open(dest)? {
+            directory::remove_unless_filled(&path)?;
+            atomic_file::sync_directory_of(&path)?;
+        }
+        Ok(())
+    }
+
     fn read(dest: &Path) -> Result<Self, WriteError> {
         match Self::try_read(dest) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Self::Absent),
@@ -305,6 +387,13 @@ impl Entry {
         let found = fs::symlink_metadata(&*path)?;
         if found.is_symlink() {
             return fs::read_link(&*path).map(Self::Link);
+        }
+        if found.is_dir() {
+            return Ok(Self::Directory {
+                mode: found.mode() & MODE_BITS,
+                user: found.uid(),
+                group: found.gid(),
+            });
         }
         if found.len() > TEXT_BYTES_MAX as u64 {
             return Err(io::Error::other(
@@ -327,7 +416,18 @@ impl Entry {
         let new = atomic_file::reserve(output::to_temporary(&path, NEW))?;
 
         match self {
-            Self::Absent => atomic_file::remove_if_exists(&path)?,
+            Self::Absent => {}
+            Self::Directory { mode, user, group } => {
+                let owner = Owner {
+                    user: Some(*user),
+                    group: Some(*group),
+                };
+                if directory::exists(&path) {
+                    directory::adjust(&path, Some(*mode), owner)?;
+                } else {
+                    directory::create(&path, Some(*mode), owner)?;
+                }
+            }
             Self::Link(target) => {
                 symlink(target, &new)?;
                 fs::rename(&new, &*path)?;
@@ -377,22 +477,27 @@ impl Entry {
         atomic_file::sync_directory_of(&path)
     }
 
-    /// Returns whether this entry is a regular file with the `expected` digest.
+    /// Returns whether this entry has the `expected` digest.
     fn has(&self, expected: &str) -> bool {
         self.to_digest().as_deref() == Some(expected)
     }
 
     fn to_digest(&self) -> Option<String> {
-        let Self::File { base64, .. } = self else {
-            return None;
+        let content = match self {
+            Self::File { base64, .. } => {
+                Content::File(STANDARD.decode(base64.as_bytes()).ok()?.into())
+            }
+            Self::Directory { .. } => Content::Directory,
+            Self::Link(target) => Content::Link(target.clone()),
+            Self::Absent => Content::Absent,
         };
-        let content = STANDARD.decode(base64.as_bytes()).ok()?;
-        Some(digest([&content[..]]))
+        Some(content.to_digest())
     }
 
     fn has_content_of(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::File { base64: left, .. }, Self::File { base64: right, .. }) => left == right,
+            (Self::Directory { .. }, Self::Directory { .. }) => true,
             _ => self == other,
         }
     }
@@ -401,6 +506,7 @@ impl Entry {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::util::digest::digest;
 
     #[test]
     fn extended_attributes_are_written_as_they_are_read() {
@@ -442,6 +548,6 @@ mod tests {
         assert_eq!(entries[1..], [&link, &Entry::Absent]);
         let written = serde_json::to_string(&set).expect("JSON");
         assert_eq!(written, fixture.trim_end());
-        assert!(FileSet::parse(fixture.replace(":1,", ":2,").as_bytes()).is_err());
+        assert!(FileSet::parse(fixture.replace(":1,", ":3,").as_bytes()).is_err());
     }
 }

@@ -5,6 +5,7 @@
 //! - `registration` records which rollout the hook has joined.
 //! - `backup`, `good` and `unchecked` keep earlier versions of the rendered files.
 //! - `lineage` chooses the version that a rollback restores.
+//! - `owned` records which paths the hook has created, and decides which to prune.
 //! - `claim` prevents two hooks from writing the same file.
 //! - `drift` detects edits by other programs.
 
@@ -14,6 +15,7 @@ pub(crate) mod drift;
 pub(crate) mod good;
 pub(crate) mod lineage;
 pub(crate) mod origin;
+pub(crate) mod owned;
 pub(crate) mod record;
 pub(crate) mod registration;
 pub(crate) mod unchecked;

@@ -98,7 +98,7 @@ pub(crate) struct ForeignChange {
 pub(crate) enum Deviation {
     /// The file was edited, and now has this digest.
     Content(String),
-    /// The file is missing, or no longer a regular file.
+    /// The path is missing, of another kind, or a link to another target.
     Removed,
     /// The file's mode or owner differs from the template's `mode` or `owner` setting.
     Attributes,

@@ -1,28 +1,31 @@
-//! Installs new files provisionally for the hook's `check`, and restores the old files if the check
-//! fails.
+//! Installs a set of paths provisionally, and restores the old set if an operation or the hook's
+//! `check` fails.
 //!
-//! Each old file is kept as a hard link next to the new file, so restoring it needs no disk space
-//! and changes no attribute.
+//! Each old file is kept as a hard link next to the new file, and each old directory is renamed.
+//! Restoring them therefore needs no disk space and changes no attribute.
 //!
 //! The journal `NAME.unchecked` lists the files. It is written before the first file is replaced,
 //! and removed before the command runs. If the hook finds a leftover journal, for example after a
 //! crash, it restores the old files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::agent::hook::reconcile::output::{self, KEPT, NewFile, Signature, WriteError};
+use crate::agent::hook::reconcile::output::{
+    self, KEPT, NEW, NewFile, Operation, Signature, WriteError, directory, fault_point,
+};
 use crate::agent::hook::reconcile::plan::StatePlan;
-use crate::host::atomic_file::{self, remove_if_exists, sync_directory_of};
+use crate::host::atomic_file::{self, MODE_BITS, Owner, remove_if_exists, sync_directory_of};
 
 /// The format version of `NAME.unchecked`, the journal that lists the files to restore after a
-/// crash.
-const FORMAT: u32 = 1;
+/// crash. A journal without directories is still written in format 1, which release 0.4.0 reads.
+const FORMAT: u32 = 2;
 
 /// A guard for new files that are installed provisionally, so that the hook's `check` can test them
 /// in place. Dropping the guard without a commit restores the old files.
@@ -45,11 +48,17 @@ struct Journal {
 enum OldFile {
     Kept,
     Absent,
+    /// A directory that stays in place, with its earlier attributes.
+    Directory {
+        mode: u32,
+        user: u32,
+        group: u32,
+    },
 }
 
 impl UncheckedFiles {
     /// Installs the new files so that the hook's `check` can run on them, and keeps the old files
-    /// for restoring. Installs either all files or none.
+    /// for restoring. Installs either all files or none. A directory must precede its content in `new`.
     pub(crate) fn install(plan: Arc<StatePlan>, new: &[NewFile]) -> Result<Self, WriteError> {
         let path = to_journal_path(&plan);
         let dests = new.iter().map(|file| file.dest.clone()).collect();
@@ -61,31 +70,47 @@ impl UncheckedFiles {
 
         let mut files = BTreeMap::new();
         for file in new {
-            let old = keep_old_file(&file.old).map_err(|error| file.error(error))?;
+            let old = keep_old_path(file).map_err(|error| file.error(error))?;
             files.insert(file.dest.clone(), old);
         }
 
+        sync_directories(new)?;
+
+        let has_directories = new
+            .iter()
+            .any(|file| file.was_directory || matches!(file.operation, Operation::PutDirectory));
         let journal = Journal {
-            format: FORMAT,
+            format: if has_directories { FORMAT } else { 1 },
             files,
         };
         journal
             .save(&path)
             .map_err(|error| WriteError::new(&path, error))?;
 
+        for file in new.iter().rev().filter(|file| file.needs_clearing()) {
+            clear(file).map_err(|error| file.error(error))?;
+        }
         for file in new {
             file.install().map_err(|error| file.error(error))?;
         }
+        sync_directories(new)?;
         Ok(unchecked)
     }
 
     pub(crate) fn mark_passed(&mut self) {
-        self.passed = output::signature(&self.dests);
+        self.passed = self.signature();
     }
 
     /// Returns whether the files are unmodified since they passed the hook's `check` command.
     pub(crate) fn is_intact(&self) -> bool {
-        self.passed == output::signature(&self.dests)
+        self.passed == self.signature()
+    }
+
+    fn signature(&self) -> Signature {
+        // Skip directories, because the running service may create files in them.
+        let mut files = self.dests.clone();
+        files.retain(|dest| !directory::exists(dest));
+        output::signature(&files)
     }
 
     /// Makes the new files permanent. Removes the journal file, from which the hook would restore
@@ -109,9 +134,12 @@ impl Drop for UncheckedFiles {
             return;
         }
 
+        let dests: BTreeSet<&Path> = self.dests.iter().map(PathBuf::as_path).collect();
         for dest in &self.dests {
-            if let Ok(Some(target)) = output::open(dest) {
-                let _ = fs::remove_file(to_kept_path(&target));
+            if !directory::is_unreachable(dest, |above| dests.contains(above))
+                && let Ok(Some(target)) = output::open(dest)
+            {
+                let _ = directory::remove_temporary(&to_kept_path(&target));
             }
         }
     }
@@ -120,7 +148,7 @@ impl Drop for UncheckedFiles {
 impl Journal {
     fn parse(bytes: &[u8]) -> io::Result<Self> {
         match serde_json::from_slice::<Self>(bytes) {
-            Ok(journal) if journal.format == FORMAT => Ok(journal),
+            Ok(journal) if (1..=FORMAT).contains(&journal.format) => Ok(journal),
             Ok(_) | Err(_) => Err(io::Error::other(
                 "it is damaged or of a later release; check the hook's files, and remove it",
             )),
@@ -128,8 +156,21 @@ impl Journal {
     }
 
     fn save(&self, path: &Path) -> io::Result<()> {
+        fault_point()?;
         atomic_file::write(path, &serde_json::to_vec(self)?, atomic_file::PRIVATE).map(drop)
     }
+}
+
+/// Installs all staged paths for good, or none.
+pub(crate) fn install_all(plan: Arc<StatePlan>, new: &[NewFile]) -> Result<(), WriteError> {
+    if !output::is_atomic(new) {
+        return UncheckedFiles::install(plan, new)?.commit();
+    }
+
+    for file in new {
+        file.install().map_err(|error| file.error(error))?;
+    }
+    sync_directories(new)
 }
 
 /// Returns whether a provisional install of new files has begun, and has been neither committed nor
@@ -150,9 +191,23 @@ pub(crate) fn restore_old_files(plan: &StatePlan) -> Result<bool, WriteError> {
         Err(error) => return Err(WriteError::reading(&path, error)),
     };
 
+    // Remove the new paths from the bottom up, and then restore the old paths from the top down.
+    let created = journal
+        .files
+        .iter()
+        .rev()
+        .filter(|(_, old)| **old == OldFile::Absent);
+    let replaced = journal
+        .files
+        .iter()
+        .filter(|(_, old)| **old != OldFile::Absent);
+
     // Continue after an error, so that the other files are still restored.
     let mut result = Ok(());
-    for (dest, old) in &journal.files {
+    for (dest, old) in created.chain(replaced) {
+        if directory::is_unreachable(dest, |above| journal.files.contains_key(above)) {
+            continue;
+        }
         let restored = restore_old_file(dest, *old);
         result = result.and(restored.map_err(|error| WriteError::restoring(dest, error)));
     }
@@ -167,13 +222,50 @@ pub(crate) fn to_kept_path(target: &Path) -> PathBuf {
     output::to_temporary(target, KEPT)
 }
 
-fn keep_old_file(target: &Path) -> io::Result<OldFile> {
-    if !output::duplicate(target, &to_kept_path(target))? {
-        return Ok(OldFile::Absent);
+fn keep_old_path(file: &NewFile) -> io::Result<OldFile> {
+    directory::remove_temporary(&to_kept_path(&file.old))?;
+    if !file.was_directory {
+        return keep_old_file(&file.old);
+    }
+    if file.needs_clearing() {
+        return Ok(OldFile::Kept);
     }
 
-    sync_directory_of(target)?;
-    Ok(OldFile::Kept)
+    let found = file.old.symlink_metadata()?;
+    Ok(OldFile::Directory {
+        mode: found.mode() & MODE_BITS,
+        user: found.uid(),
+        group: found.gid(),
+    })
+}
+
+fn keep_old_file(target: &Path) -> io::Result<OldFile> {
+    if output::duplicate(target, &to_kept_path(target))? {
+        Ok(OldFile::Kept)
+    } else {
+        Ok(OldFile::Absent)
+    }
+}
+
+/// Frees the destination of `file`. A directory is moved aside with the files that are kept in it.
+fn clear(file: &NewFile) -> io::Result<()> {
+    fault_point()?;
+    if !file.was_directory {
+        return remove_if_exists(&file.old);
+    }
+
+    directory::require_empty(&file.old, |_| false)?;
+    fs::rename(&*file.old, to_kept_path(&file.old))
+}
+
+fn sync_directories(new: &[NewFile]) -> Result<(), WriteError> {
+    let mut synced = BTreeSet::new();
+    for file in new {
+        if synced.insert(file.dest.parent()) {
+            sync_directory_of(&file.old).map_err(|error| file.error(error))?;
+        }
+    }
+    Ok(())
 }
 
 fn restore_old_file(dest: &Path, old: OldFile) -> io::Result<()> {
@@ -183,14 +275,28 @@ fn restore_old_file(dest: &Path, old: OldFile) -> io::Result<()> {
     };
 
     let kept = to_kept_path(&target);
+    directory::remove_temporary(&output::to_temporary(&target, NEW))?;
     match old {
-        OldFile::Absent => remove_if_exists(&target)?,
-        OldFile::Kept => match output::install(&kept, &target) {
-            // Ignore a missing copy of the old file, because an earlier attempt has already moved
-            // it back.
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            installed => installed?,
-        },
+        OldFile::Absent => directory::remove_unless_filled(&target)?,
+        // The old path was never moved aside, or an earlier attempt has already moved it back.
+        OldFile::Kept
+            if kept
+                .symlink_metadata()
+                .is_err_and(|error| error.kind() == ErrorKind::NotFound) => {}
+        OldFile::Kept => {
+            if directory::exists(&kept) || directory::exists(&target) {
+                directory::remove_unless_filled(&target)?;
+            }
+            output::install(&kept, &target)?;
+        }
+        OldFile::Directory { mode, user, group } if directory::exists(&target) => {
+            let owner = Owner {
+                user: Some(user),
+                group: Some(group),
+            };
+            directory::adjust(&target, Some(mode), owner)?;
+        }
+        OldFile::Directory { .. } => {}
     }
 
     // Remove `kept`, the hard link that preserved the old file. `install` normally renames it to
@@ -205,7 +311,8 @@ fn restore_old_file(dest: &Path, old: OldFile) -> io::Result<()> {
 
 fn remove_journal(plan: &StatePlan) -> Result<(), WriteError> {
     let path = to_journal_path(plan);
-    remove_if_exists(&path)
+    fault_point()
+        .and_then(|()| remove_if_exists(&path))
         .and_then(|()| sync_directory_of(&path))
         .map_err(|error| WriteError::new(&path, error))
 }
@@ -230,7 +337,7 @@ mod tests {
             fixture.trim_end()
         );
 
-        assert!(Journal::parse(fixture.replace(":1,", ":2,").as_bytes()).is_err());
+        assert!(Journal::parse(fixture.replace(":1,", ":3,").as_bytes()).is_err());
     }
 
     #[test]

@@ -1,0 +1,316 @@
+//! Records which paths a hook has created, and decides which of them to prune.
+//!
+//! The record is the file `NAME.paths`, beside the state file. A path is recorded before it is
+//! staged, and marked as created before it appears. A path without that mark is never pruned, so
+//! losing the record loses no file.
+
+mod listing;
+mod neighbors;
+mod pruning;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+
+use self::neighbors::Neighbors;
+use super::claim::find_declaring_hook;
+use super::record::RenderRecord;
+use crate::agent::hook::event::state::replace_file;
+use crate::agent::hook::reconcile::keys::tree::Tree;
+use crate::agent::hook::reconcile::output::directory::resolve;
+use crate::agent::hook::reconcile::output::{Content, NewFile, Rendered, WriteError, fault_point};
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::schema::directory::check_private_file;
+use crate::fleet::rollout::Gap;
+
+pub(crate) use listing::{has_dropped, list_left, list_present, list_prunable};
+
+/// The version of the `NAME.paths` file format.
+const FORMAT: u32 = 1;
+
+const EXTENSION: &str = "paths";
+
+/// The facts about a rendering that decide whether the paths that it lacks are removed.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Removals {
+    /// The cluster from which the keys were read, if known.
+    pub(crate) cluster: Option<String>,
+    pub(crate) index: u64,
+    /// Whether keys may be missing only because the host cannot read them.
+    pub(crate) is_partial: bool,
+    /// Whether obsolete paths stay for now, because another hook may still refer to them.
+    pub(crate) is_deferred: bool,
+    /// The index of a failed change that was undone automatically. The paths that were created
+    /// since then are removed even without `prune`.
+    pub(crate) undone_since: Option<u64>,
+}
+
+/// The content of `NAME.paths`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct OwnedPaths {
+    format: u32,
+    /// The cluster of the last rendering that was staged.
+    cluster: Option<String>,
+    paths: BTreeMap<PathBuf, OwnedPath>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct OwnedPath {
+    state: PathState,
+    /// The path with the links in its directories resolved.
+    resolved: PathBuf,
+    /// The store index for which the path was created, or `None` if it existed before.
+    created: Option<u64>,
+    /// The Unix time at which the hook began to name the path. Of several hooks, the latest owns it.
+    named_at_ms: u64,
+    is_directory: bool,
+    /// Whether `is_directory` has changed since the last successful change.
+    changes_kind: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum PathState {
+    Named,
+    /// An unfinished change removes the path, so a rollback restores it.
+    Removing,
+    /// The path is obsolete, and its removal waits for other hooks.
+    Deferred,
+    /// The hook no longer names the path.
+    Left,
+    /// The path left the hook without a recorded removal, such as through a restore.
+    Spared,
+}
+
+impl Removals {
+    fn to_immediate(&self) -> Self {
+        Self {
+            is_deferred: false,
+            ..self.clone()
+        }
+    }
+
+    pub(crate) fn from_tree(tree: &Tree) -> Self {
+        Self {
+            cluster: tree.cluster.clone(),
+            index: tree.index,
+            is_partial: tree.is_partial || matches!(tree.find_gap(), Some(Gap::Below | Gap::Stale)),
+            ..Self::default()
+        }
+    }
+}
+
+impl OwnedPaths {
+    /// Reads the record beside the state file `state`. An unusable record counts as empty.
+    pub(crate) fn peek(state: &Path) -> Self {
+        Self::load(&state.with_extension(EXTENSION)).unwrap_or_default()
+    }
+
+    fn load(path: &Path) -> io::Result<Self> {
+        let bytes = match fs::read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
+            read => read?,
+        };
+
+        let parsed = serde_json::from_slice::<Self>(&bytes).ok();
+        let mut owned = parsed.filter(|owned| owned.format == FORMAT).ok_or_else(|| {
+            io::Error::other("it is damaged or of a later release; remove it, and the present files will not be pruned")
+        })?;
+
+        // Prune nothing on the word of a file that another user could have written.
+        if check_private_file(path).is_err() {
+            for entry in owned.paths.values_mut() {
+                entry.created = None;
+            }
+        }
+        Ok(owned)
+    }
+
+    /// Edits the record, and saves it durably if it has changed.
+    pub(crate) fn update(
+        plan: &StatePlan,
+        edit: impl FnOnce(&mut Self),
+    ) -> Result<Self, WriteError> {
+        let path = plan.state.with_extension(EXTENSION);
+        let before = Self::load(&path).map_err(|error| WriteError::reading(&path, error))?;
+        let mut owned = before.clone();
+        edit(&mut owned);
+
+        let is_unused = before.paths.is_empty() && owned.paths.is_empty();
+        if owned != before && !is_unused {
+            owned.format = FORMAT;
+            owned
+                .save(&path)
+                .map_err(|error| WriteError::new(&path, error))?;
+        }
+        Ok(owned)
+    }
+
+    fn save(&self, path: &Path) -> io::Result<()> {
+        fault_point()?;
+        replace_file(path, &serde_json::to_string(self)?).map(drop)
+    }
+
+    /// Returns the paths that a change or a rollback may write: the hook's destinations, the content
+    /// of its copied trees, and the paths that are being removed.
+    pub(crate) fn list_managed(&self, plan: &StatePlan) -> BTreeSet<PathBuf> {
+        let recorded = self.paths.iter().filter(|(dest, path)| match path.state {
+            PathState::Named => plan.find_item(dest).is_some(),
+            PathState::Removing => find_declaring_hook(&plan.state, &path.resolved).is_none(),
+            PathState::Deferred | PathState::Left | PathState::Spared => false,
+        });
+        let configured = plan.files.iter().map(|file| &file.dest);
+        recorded
+            .map(|(dest, _)| dest)
+            .chain(configured)
+            .cloned()
+            .collect()
+    }
+
+    /// Returns whether the hook itself turns `dest` from a directory into another kind, or back.
+    pub(crate) fn changes_kind(&self, dest: &Path) -> bool {
+        self.paths.get(dest).is_some_and(|path| path.changes_kind)
+    }
+
+    /// Records that a change to `wanted` begins. Returns the paths that the change removes.
+    pub(crate) fn begin(
+        &mut self,
+        plan: &StatePlan,
+        record: &RenderRecord,
+        wanted: &[Rendered],
+        removals: &Removals,
+    ) -> BTreeSet<PathBuf> {
+        let removed = self.list_removals(plan, wanted, removals);
+        let due = self.list_removals(plan, wanted, &removals.to_immediate());
+        let has_other_history = self.has_other_history(removals, record);
+        if removals.cluster.is_some() {
+            self.cluster.clone_from(&removals.cluster);
+        }
+
+        let named: BTreeSet<&Path> = wanted.iter().map(|path| path.dest.as_path()).collect();
+        for (dest, path) in &mut self.paths {
+            let is_gone = path.state == PathState::Removing && !path.is_at(dest);
+            if named.contains(dest.as_path()) || is_gone || path.state == PathState::Spared {
+                continue;
+            }
+
+            path.state = if removed.contains(dest) {
+                PathState::Removing
+            } else if due.contains(dest) {
+                PathState::Deferred
+            } else if has_other_history {
+                PathState::Spared
+            } else {
+                PathState::Left
+            };
+        }
+
+        self.name(plan, record, wanted);
+        removed
+    }
+
+    fn name(&mut self, plan: &StatePlan, record: &RenderRecord, wanted: &[Rendered]) {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let now_ms = u64::try_from(now.as_millis()).unwrap_or_default();
+        let mut neighbors: Option<Neighbors> = None;
+
+        for (Rendered { dest, content, .. }, resolved) in wanted.iter().zip(resolve_all(wanted)) {
+            let is_directory = *content == Content::Directory;
+            let known = self
+                .paths
+                .remove(dest)
+                .filter(|path| path.resolved == resolved);
+            let mut path = known.unwrap_or(OwnedPath {
+                state: PathState::Left,
+                resolved,
+                created: None,
+                named_at_ms: now_ms,
+                is_directory,
+                changes_kind: false,
+            });
+
+            if path.state != PathState::Named {
+                path.named_at_ms = now_ms;
+                let may_have_moved =
+                    path.created.is_none() && !record.files.contains_key(dest) && path.is_at(dest);
+                if may_have_moved
+                    && neighbors
+                        .get_or_insert_with(|| Neighbors::read(&plan.state))
+                        .have_created(&path)
+                {
+                    // Use index 0, because an undo of the move must not remove the file.
+                    path.created = Some(0);
+                }
+            }
+
+            path.state = PathState::Named;
+            path.changes_kind |= path.is_directory != is_directory;
+            path.is_directory = is_directory;
+            self.paths.insert(dest.clone(), path);
+        }
+    }
+
+    /// Marks the paths that `new` is about to create.
+    pub(crate) fn mark_created(&mut self, new: &[NewFile], index: u64) {
+        for file in new.iter().filter(|file| file.old_digest.is_none()) {
+            if let Some(path) = self.paths.get_mut(&file.dest) {
+                path.created.get_or_insert(index);
+            }
+        }
+    }
+
+    /// Unmarks the paths whose creation was reverted, because a later file there is foreign.
+    pub(crate) fn forget_reverted(&mut self, record: &RenderRecord) {
+        let absent = Content::Absent.to_digest();
+        for (dest, path) in &mut self.paths {
+            let was_written = record
+                .files
+                .get(dest)
+                .is_some_and(|digest| *digest != absent);
+            if !was_written && path.state != PathState::Removing && !path.is_at(dest) {
+                path.created = None;
+            }
+        }
+    }
+
+    /// Records that the change has succeeded.
+    pub(crate) fn finish(&mut self) {
+        self.paths.retain(|dest, path| {
+            path.changes_kind = false;
+            let exists = path.is_at(dest);
+            if !exists || path.state == PathState::Removing {
+                path.created = None;
+            }
+            if path.state == PathState::Removing {
+                path.state = PathState::Left;
+            }
+            exists || path.state == PathState::Named
+        });
+    }
+}
+
+impl OwnedPath {
+    /// Returns whether `dest` exists, and no link has redirected it since it was recorded.
+    fn is_at(&self, dest: &Path) -> bool {
+        dest.symlink_metadata().is_ok() && resolve(dest) == self.resolved
+    }
+}
+
+/// Returns where each path will be once all are installed. A link at an owned path is not followed.
+fn resolve_all(wanted: &[Rendered]) -> Vec<PathBuf> {
+    let named: BTreeSet<&Path> = wanted.iter().map(|path| path.dest.as_path()).collect();
+    let resolved = wanted.iter().map(|Rendered { dest, .. }| {
+        let top = dest
+            .ancestors()
+            .filter(|above| named.contains(*above))
+            .last()
+            .unwrap_or(dest);
+        let mut resolved = resolve(top);
+        resolved.extend(dest.components().skip(top.components().count()));
+        resolved
+    });
+    resolved.collect()
+}

@@ -1,0 +1,54 @@
+//! Follows a path that moves from one hook to another.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use super::{EXTENSION, OwnedPath, OwnedPaths};
+use crate::agent::hook::reconcile::storage::claim::find_declaring_hook;
+
+/// The records of the other hooks in a state directory, including removed hooks.
+pub(super) struct Neighbors {
+    state: PathBuf,
+    /// The record of the hook that named each path last, by resolved path.
+    paths: BTreeMap<PathBuf, OwnedPath>,
+}
+
+impl Neighbors {
+    pub(super) fn read(state: &Path) -> Self {
+        let own = state.with_extension(EXTENSION);
+        let mut paths = Vec::new();
+        for entry in fs::read_dir(state.with_file_name("."))
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
+            let file = entry.path();
+            if file.extension() == own.extension() && file.file_name() != own.file_name() {
+                paths.extend(OwnedPaths::peek(&file).paths.into_values());
+            }
+        }
+
+        paths.sort_by_key(|path| path.named_at_ms);
+        Self {
+            state: state.to_owned(),
+            paths: paths
+                .into_iter()
+                .map(|path| (path.resolved.clone(), path))
+                .collect(),
+        }
+    }
+
+    /// Returns whether `path` has moved to another hook, even one that has not run yet.
+    pub(super) fn have_taken(&self, path: &OwnedPath) -> bool {
+        let other = self.paths.get(&path.resolved);
+        other.is_some_and(|other| other.named_at_ms >= path.named_at_ms)
+            || find_declaring_hook(&self.state, &path.resolved).is_some()
+    }
+
+    pub(super) fn have_created(&self, path: &OwnedPath) -> bool {
+        self.paths
+            .get(&path.resolved)
+            .is_some_and(|other| other.created.is_some())
+    }
+}

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use hyper::header::SERVER;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use super::error::Error;
 use super::response::{Response, read_number};
@@ -159,12 +160,12 @@ impl Answer {
 
 /// Parse an event. Directories may be nested deeper than serde_json's limit; the depth is checked first, since
 /// each level takes stack.
-fn parse(body: &[u8]) -> serde_json::Result<Event> {
+pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
     let mut json = serde_json::Deserializer::from_slice(body);
     if depth(body) <= DEPTH_MAX {
         json.disable_recursion_limit();
     }
-    let event = Event::deserialize(&mut json)?;
+    let event = T::deserialize(&mut json)?;
     json.end()?;
     Ok(event)
 }
@@ -204,10 +205,10 @@ mod tests {
 
     #[test]
     fn deep_trees_are_parsed_and_deeper_ones_refused() {
-        assert!(parse(tree(128).as_bytes()).is_ok());
-        assert!(parse(tree(100_000).as_bytes()).is_err());
-        assert!(parse("[".repeat(1 << 20).as_bytes()).is_err());
-        assert!(parse(format!("{} x", tree(1)).as_bytes()).is_err());
+        assert!(parse::<Event>(tree(128).as_bytes()).is_ok());
+        assert!(parse::<Event>(tree(100_000).as_bytes()).is_err());
+        assert!(parse::<Event>("[".repeat(1 << 20).as_bytes()).is_err());
+        assert!(parse::<Event>(format!("{} x", tree(1)).as_bytes()).is_err());
         assert_eq!(depth(br#"{"a":["]\"}}",{"b":"\\"}]}"#), 3);
     }
 }

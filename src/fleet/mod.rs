@@ -1,6 +1,7 @@
 //! The data that hosts exchange with the cluster: replicated rollout records, and in-memory status
 //! reports.
 
+pub(crate) mod copies;
 pub(crate) mod history;
 pub(crate) mod hook_keys;
 pub(crate) mod hook_source;

@@ -15,6 +15,9 @@ pub(crate) const UNFILTERED_HEADER: &str = "x-oxetcd-unfiltered";
 /// The parameter that makes a v2 watch respond with 204 instead of waiting.
 pub(crate) const PEEK_PARAMETER: &str = "peek=true";
 
+/// The parameter of a read that asks for `valueBase64` in place of each `value` with U+FFFD.
+pub(crate) const EXACT_PARAMETER: &str = "exactValues=true";
+
 /// The white space by which a stream says that the history has gained [`PROGRESS_AFTER`] events of other keys.
 pub(crate) const PROGRESS_HINT: &[u8] = b"\t";
 

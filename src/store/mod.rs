@@ -63,7 +63,7 @@ pub use time::{ClusterTime, WallTime};
 pub use transaction::{Outcome, Transaction, TransactionResult};
 pub use tree::content::{Content, Value};
 pub use tree::listing::{FoundNode, Listing};
-pub use tree::lossy::lossy;
+pub use crate::util::lossy::lossy;
 pub use tree::path::{Path, PathError, count_names};
 pub use tree::walk::{Place, Step, Walk};
 pub use watch::history::{HistoryLimits, PastEvents, SCAN_MAX};

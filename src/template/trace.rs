@@ -54,6 +54,8 @@ struct Trace {
     /// The input of the template operation that failed, kept so that the error can name the key
     /// that the input came from.
     culprit: Option<Value>,
+    /// The message about the last value that the template has read, and that is not UTF-8.
+    binary: Option<String>,
 }
 
 type ByAddress<T> = HashMap<usize, T, BuildHasherDefault<AddressHasher>>;
@@ -141,6 +143,7 @@ pub(crate) fn count_reads() -> usize {
 
 /// Returns the value of a node. Records the read, so that a later template error can name the key.
 pub(crate) fn read(node: &TreeNode) -> Option<Arc<str>> {
+    note_binary(node);
     let value = node.value.as_ref()?;
     TRACE.with_borrow_mut(|trace| {
         trace.clock += 1;
@@ -154,6 +157,18 @@ pub(crate) fn read(node: &TreeNode) -> Option<Arc<str>> {
         read.time = trace.clock;
     });
     Some(Arc::clone(value))
+}
+
+/// Records that the template needs the text of `node`, if its value is not UTF-8.
+pub(crate) fn note_binary(node: &TreeNode) {
+    if node.binary.is_some() {
+        TRACE.with_borrow_mut(|trace| trace.binary = Some(node.describe_binary()));
+    }
+}
+
+/// Returns the message about a value that the template has read, and that is not UTF-8.
+pub(crate) fn take_binary() -> Option<String> {
+    TRACE.with_borrow_mut(|trace| trace.binary.take())
 }
 
 /// Returns a node's key, shortened for error messages.

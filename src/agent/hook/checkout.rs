@@ -4,15 +4,17 @@
 //! settings are ignored. The ownership of the hook files is not checked either.
 
 use std::ffi::OsString;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
 
 use super::command::{self, CommandSpec, Input};
 use super::plan::TIMEOUT;
+use super::reconcile::{Content, Rendered};
 use super::schema::file::{Hook, Problem, parse};
 use super::schema::key_hook::parse_key_hook;
-use super::schema::template::Template;
+use super::schema::path_item::PathKind;
 use super::shutdown::Shutdown;
 use crate::api::Api;
 use crate::host::atomic_file::{self, Attributes};
@@ -22,6 +24,7 @@ use crate::util::user_file;
 /// The permissions of a rendered file whose template sets no `mode`. A hook on a real host uses the
 /// same default for a new file.
 const DEFAULT_MODE: u32 = 0o644;
+const DIRECTORY_MODE: u32 = 0o755;
 
 /// A hook that `etcdctl render` has loaded from a file or a key.
 pub(crate) struct CheckoutHook {
@@ -76,22 +79,17 @@ impl CheckoutHook {
         })
     }
 
-    /// Writes each rendered template to its destination path below `root`, and returns the absolute paths.
-    pub(crate) fn write(
-        &self,
-        root: &Path,
-        texts: &[String],
-    ) -> Result<Vec<PathBuf>, CheckoutError> {
+    /// Creates `wanted` below `root`, and returns the absolute path of each that is not absent.
+    pub(crate) fn write(root: &Path, wanted: &[Rendered]) -> Result<Vec<PathBuf>, CheckoutError> {
         let mut paths = Vec::new();
-        for (template, text) in self.hook.templates.iter().zip(texts) {
-            let written = write_below(root, template, text);
-            paths
-                .push(written.map_err(|error| CheckoutError::Write(template.dest.clone(), error))?);
+        for path in wanted {
+            let written = write_below(root, path);
+            paths.extend(written.map_err(|error| CheckoutError::Write(path.dest.clone(), error))?);
         }
         Ok(paths)
     }
 
-    /// Runs each template's `check` command on its rendered file, and stops at the first failure.
+    /// Runs the `check` command of each template and copy on its file, and stops at the first failure.
     /// `paths` is the result of [`Self::write`].
     pub(crate) async fn check(
         &self,
@@ -107,8 +105,14 @@ impl CheckoutHook {
             r#"exec "$@" >&2"#
         };
 
-        for (template, path) in self.hook.templates.iter().zip(paths) {
-            let Some(check) = &template.check else {
+        let items = self
+            .hook
+            .paths
+            .iter()
+            .filter(|item| item.kind != PathKind::Absent);
+        let checks = self.hook.templates.iter().map(|template| &template.check);
+        for (check, path) in checks.chain(items.map(|item| &item.check)).zip(paths) {
+            let Some(check) = check else {
                 continue;
             };
 
@@ -142,17 +146,47 @@ fn decode(origin: &str, bytes: io::Result<Vec<u8>>) -> Result<String, CheckoutEr
     text.map_err(|error| CheckoutError::Unreadable(origin.to_owned(), error))
 }
 
-/// Writes a rendered file below `root` and returns its absolute path. Neither `..` nor a symlink can escape `root`.
-fn write_below(root: &Path, template: &Template, text: &str) -> io::Result<PathBuf> {
-    let target = open_target(root, &template.dest, Missing::Created)?;
-    let target = target.ok_or(io::ErrorKind::NotFound)?;
+/// Creates or removes a path below `root`, and returns its absolute path unless it is absent.
+/// Neither `..` nor a symlink can escape `root`.
+fn write_below(root: &Path, wanted: &Rendered) -> io::Result<Option<PathBuf>> {
+    let missing = if wanted.content == Content::Absent {
+        Missing::Tolerated
+    } else {
+        Missing::Created
+    };
+    let Some(target) = open_target(root, &wanted.dest, missing)? else {
+        return Ok(None);
+    };
 
-    // Drop setuid and setgid, because this copy belongs to the current user instead of the
-    // template's `owner`.
-    let mode = template.mode.unwrap_or(DEFAULT_MODE) & 0o777;
-    atomic_file::remove_if_exists(&target)?;
-    atomic_file::create(&target, text.as_bytes(), Attributes::from_mode(mode))?;
-    fs::canonicalize(&*target)
+    let is_directory = target.symlink_metadata().is_ok_and(|found| found.is_dir());
+    if !is_directory {
+        atomic_file::remove_if_exists(&target)?;
+    } else if wanted.content != Content::Directory {
+        fs::remove_dir(&*target)?;
+    }
+
+    // Drop setuid and setgid, because this copy belongs to the current user instead of `owner`.
+    let mode = wanted.mode.map(|mode| mode & 0o777);
+    match &wanted.content {
+        Content::File(bytes) => {
+            atomic_file::create(
+                &target,
+                &bytes[..],
+                Attributes::from_mode(mode.unwrap_or(DEFAULT_MODE)),
+            )?;
+        }
+        Content::Directory => {
+            // Keep the directory writable for the current user, who has yet to fill it.
+            let mode = mode.unwrap_or(DIRECTORY_MODE) | 0o700;
+            fs::create_dir_all(&*target)?;
+            fs::set_permissions(&*target, fs::Permissions::from_mode(mode))?;
+        }
+        Content::Link(link_target) => symlink(link_target, &*target)?,
+        Content::Absent => return Ok(None),
+    }
+
+    let directory = fs::canonicalize(target.parent().unwrap_or(root))?;
+    Ok(target.file_name().map(|name| directory.join(name)))
 }
 
 fn format_problems(origin: &str, problems: &[Problem]) -> String {

@@ -11,7 +11,7 @@ use super::subject::{Api, Subject};
 use super::v3;
 use crate::client::error_code::NOT_FOUND;
 use crate::client::watch::Change;
-use crate::client::{Client, Error, Get, Node, Request};
+use crate::client::{Client, Error, ExactValues, Get, Node, Request};
 
 /// The maximum number of reads from a member that has not reached the expected index. If the member
 /// is still behind after the last read, the hook assumes that the store was replaced.
@@ -19,6 +19,24 @@ const READS_MAX: usize = 5;
 
 /// The delay before reading from a lagging member again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The result of reading a v2 key.
+#[derive(Default)]
+pub(super) struct Found {
+    pub(super) index: u64,
+    /// The key's node, if it exists.
+    pub(super) node: Option<Node>,
+    /// The values that `node` lacks, after a read with [`Values::Exact`].
+    pub(super) exact: ExactValues,
+}
+
+/// The form in which to read v2 values that are not UTF-8.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Values {
+    /// As in events, with U+FFFD.
+    Lossy,
+    Exact,
+}
 
 /// Lists the watched keys. In v2, waits a few seconds for a lagging member to reach index
 /// `at_least`.
@@ -32,7 +50,8 @@ pub(super) async fn read(
     at_least: u64,
 ) -> Result<Listing, ReadError> {
     if subject.api == Api::V2 {
-        let (index, node, coverage) = read_tree(client, subject, at_least).await?;
+        let (Found { index, node, .. }, coverage) =
+            read_tree(client, subject, at_least, Values::Lossy).await?;
         let mut listing = Listing::new(index, node, subject.recursive);
         listing.coverage = coverage;
         return Ok(listing);
@@ -51,21 +70,22 @@ pub(super) async fn read_tree(
     client: &Client,
     subject: &Subject,
     at_least: u64,
-) -> Result<(u64, Option<Node>, Coverage), Error> {
+    values: Values,
+) -> Result<(Found, Coverage), Error> {
     let may_read_all =
         async || Ok::<_, Error>(!subject.recursive || client.may_read_below(&subject.key).await?);
 
     // Check permissions both before and after the read, because they may change during it.
     let was_permitted = may_read_all().await?;
-    let (index, node) = read_node(client, subject, at_least).await?;
-    let is_file = node.as_ref().is_some_and(|node| !node.dir);
+    let found = read_node(client, subject, at_least, values).await?;
+    let is_file = found.node.as_ref().is_some_and(|node| !node.dir);
     let is_complete = is_file || (was_permitted && may_read_all().await?);
     let coverage = if is_complete {
         Coverage::Whole
     } else {
         Coverage::Part
     };
-    Ok((index, node, coverage))
+    Ok((found, coverage))
 }
 
 /// Reads the watched v2 key. Returns the store's index, and the key's node if it exists. If the
@@ -78,14 +98,15 @@ async fn read_node(
     client: &Client,
     subject: &Subject,
     at_least: u64,
-) -> Result<(u64, Option<Node>), Error> {
-    let mut found = read_once(client, subject).await?;
+    values: Values,
+) -> Result<Found, Error> {
+    let mut found = read_once(client, subject, values).await?;
     for _ in 1..READS_MAX {
-        if found.0 >= at_least {
+        if found.index >= at_least {
             break;
         }
         tokio::time::sleep(RETRY_AFTER).await;
-        found = read_once(client, subject).await?;
+        found = read_once(client, subject, values).await?;
     }
     Ok(found)
 }
@@ -101,14 +122,14 @@ pub(crate) async fn list_changes(
     subject: &Subject,
     at_least: u64,
 ) -> Result<(u64, Vec<Arc<Change>>), Error> {
-    let (index, node) = read_node(client, subject, at_least).await?;
+    let Found { index, node, .. } = read_node(client, subject, at_least, Values::Lossy).await?;
     let listing = Listing::new(index, node, subject.recursive);
     let items = listing.changes(&KnownKeys::default(), Selection::Changed);
     let changes = items.into_iter().map(|item| item.change);
     Ok((listing.index, changes.collect()))
 }
 
-async fn read_once(client: &Client, subject: &Subject) -> Result<(u64, Option<Node>), Error> {
+async fn read_once(client: &Client, subject: &Subject, values: Values) -> Result<Found, Error> {
     // Use a quorum read only with oxetcd. The caller needs the store's index, but etcd 0.4 responds
     // to a quorum read with the key's index.
     let quorum = client.send(&Request::page("/version")).await?.is_oxetcd;
@@ -118,13 +139,26 @@ async fn read_once(client: &Client, subject: &Subject) -> Result<(u64, Option<No
         ..Get::default()
     };
 
-    let answer = client.send(&get.request(&subject.key)).await?;
+    let request = if values == Values::Exact && quorum {
+        get.request_exactly(&subject.key)
+    } else {
+        get.request(&subject.key)
+    };
+
+    let answer = client.send(&request).await?;
     match answer.event() {
         Ok(event) => {
             let index = answer.index.unwrap_or(event.node.modified_index);
-            Ok((index, Some(event.node)))
+            Ok(Found {
+                index,
+                node: Some(event.node),
+                exact: answer.read_exact_values()?,
+            })
         }
-        Err(Error::Api(error)) if error.error_code == NOT_FOUND => Ok((error.index, None)),
+        Err(Error::Api(error)) if error.error_code == NOT_FOUND => Ok(Found {
+            index: error.index,
+            ..Found::default()
+        }),
         Err(error) => Err(error),
     }
 }

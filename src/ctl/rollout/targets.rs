@@ -36,8 +36,8 @@ pub(super) struct WaitTargets {
     /// have since been replaced. It must be fetched before those values are read.
     first: Overview,
     /// The version that hosts must apply, for each set of watched keys: a store index, and the
-    /// digest of the values at that index.
-    states: BTreeMap<Vec<Subject>, (u64, String)>,
+    /// digest of the values at that index. The second version is that of hooks with copies.
+    states: BTreeMap<Vec<Subject>, [(u64, String); 2]>,
     /// The index of the last recorded change to each set of watched keys.
     ///
     /// The command waits for this index if the host or cluster is too old to confirm files, and the
@@ -124,7 +124,7 @@ impl WaitTargets {
                 // (`lacks_rule`), and this user cannot see the digest of the host's keys (`state`).
                 if host.lacks_rule
                     && host.state.is_empty()
-                    && let Some((index, _)) = self.states.get(&subjects)
+                    && let Some([(index, _), _]) = self.states.get(&subjects)
                     && let Entry::Vacant(entry) = self.changes.entry(subjects)
                 {
                     let keys =
@@ -397,10 +397,10 @@ impl WaitTargets {
         // Reread the keys to confirm that they have changed during the wait. The host's digest of
         // its keys is not enough evidence, because the host could watch different keys, or the
         // digest could be hidden from this user.
-        let (_, current_digest) = read_keys(client, &self.list_subjects(rollout, host)).await?;
+        let current = read_keys(client, &self.list_subjects(rollout, host)).await?;
         let has_changed = self
             .find_state(rollout, host)
-            .is_some_and(|(_, state)| *state != current_digest);
+            .is_some_and(|(_, state)| current.iter().all(|(_, digest)| digest != state));
         Ok(has_changed.then(|| format!("{}: {cause}", describe(&rollout.group))))
     }
 
@@ -474,7 +474,10 @@ impl WaitTargets {
     }
 
     fn find_state(&self, rollout: &ListedRollout, host: &ListedHost) -> Option<&(u64, String)> {
-        self.states.get(&self.list_subjects(rollout, host))
+        let [textual, exact] = self.states.get(&self.list_subjects(rollout, host))?;
+        let mut halts = rollout.halt.iter().chain(&rollout.ended_halt);
+        let has_copies = host.state == exact.1 || halts.any(|halt| halt.state == exact.1);
+        Some(if has_copies { exact } else { textual })
     }
 
     fn find_changed(&self, rollout: &ListedRollout, host: &ListedHost) -> Option<u64> {
@@ -543,11 +546,11 @@ fn is_within(key: &str, prefix: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-async fn read_keys(client: &Arc<Client>, subjects: &[Subject]) -> Result<(u64, String), Exit> {
+async fn read_keys(client: &Arc<Client>, subjects: &[Subject]) -> Result<[(u64, String); 2], Exit> {
     // Without keys, there is nothing to wait for. Return index 0, which every host has already
     // reached.
     if subjects.is_empty() {
-        return Ok((0, String::new()));
+        return Ok(Default::default());
     }
     let state = read_state(client, subjects).await;
     state.map_err(|error| Exit::refused(error.to_string()))

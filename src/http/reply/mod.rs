@@ -50,13 +50,14 @@ const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 pub(super) fn listing(
     found: FoundNode,
     recursive: bool,
+    form: nodes::ValueForm,
     position: Position,
     clock: Clock,
 ) -> Reply {
     indexed(
         StatusCode::OK,
         position,
-        nodes::listing(found, recursive, clock),
+        nodes::listing(found, recursive, form, clock),
     )
 }
 

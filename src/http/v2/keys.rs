@@ -6,6 +6,7 @@ use std::time::Instant;
 use hyper::Request;
 use hyper::body::Incoming;
 
+use super::nodes::ValueForm;
 use super::params::{Operation, Rejection};
 use super::{idempotency, watching};
 use crate::access::{Author, Principal};
@@ -15,6 +16,7 @@ use crate::http::ops::observed;
 use crate::http::reply::{self, Reply};
 use crate::http::route::Route;
 use crate::http::{ApiState, Port, Source};
+use crate::net::watch::EXACT_PARAMETER;
 use crate::service::{Scope, WatchRequest};
 use crate::store::{Command, Path};
 
@@ -80,6 +82,7 @@ pub(crate) async fn handle(
             Ok(read) => reply::listing(
                 read.value.with_hidden(hidden),
                 recursive,
+                read_value_form(request),
                 read.position,
                 read.clock,
             ),
@@ -100,6 +103,15 @@ pub(crate) async fn handle(
             };
             Box::pin(watching::handle(api, caller, watch, options)).await
         }
+    }
+}
+
+fn read_value_form(request: &Request<Incoming>) -> ValueForm {
+    let mut parameters = request.uri().query().unwrap_or_default().split('&');
+    if parameters.any(|parameter| parameter == EXACT_PARAMETER) {
+        ValueForm::Exact
+    } else {
+        ValueForm::Lossy
     }
 }
 

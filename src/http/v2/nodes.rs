@@ -3,6 +3,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::{BufMut, Bytes, BytesMut};
 use jiff::Timestamp;
 
@@ -30,6 +32,16 @@ pub(crate) struct Document {
     /// The finished parts of the document, which are sent before `text`.
     parts: VecDeque<Part>,
     text: BytesMut,
+    form: ValueForm,
+}
+
+/// The encoding of values that are not UTF-8.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ValueForm {
+    /// Text with U+FFFD for each invalid byte, as in etcd.
+    Lossy,
+    /// Base64. Text with U+FFFD is encoded too, so that a client can recognize a lossy response.
+    Exact,
 }
 
 #[derive(Clone)]
@@ -37,6 +49,8 @@ enum Part {
     Text(Bytes),
     /// The rest of a long value, not escaped yet.
     Value(Bytes),
+    /// The rest of a value, not encoded as Base64 yet.
+    Binary(Bytes),
 }
 
 /// A directory listing that is encoded incrementally.
@@ -56,18 +70,22 @@ impl Clock {
 }
 
 /// Encodes the response body for a read of a key or directory.
-pub(crate) fn listing(found: FoundNode, recursive: bool, clock: Clock) -> Body {
+pub(crate) fn listing(found: FoundNode, recursive: bool, form: ValueForm, clock: Clock) -> Body {
     let start = b"{\"action\":\"get\",\"node\":";
     if !found.is_directory() {
         let node = found.view(clock.now);
         let mut document = Document::new(start, length(&node));
+        document.form = form;
         document.node(&node, &clock);
         document.text.put_u8(b'}');
         return document.into_body(false);
     }
 
     let mut listing = Listing {
-        document: Document::new(start, 0),
+        document: Document {
+            form,
+            ..Document::new(start, 0)
+        },
         nodes: found.walk(recursive, clock.now),
         clock,
     };
@@ -177,6 +195,7 @@ impl Document {
         Self {
             parts: VecDeque::new(),
             text,
+            form: ValueForm::Lossy,
         }
     }
 
@@ -185,6 +204,7 @@ impl Document {
         Self {
             parts: VecDeque::from([Part::Text(text)]),
             text: BytesMut::new(),
+            form: ValueForm::Lossy,
         }
     }
 
@@ -216,6 +236,14 @@ impl Document {
                 let mut out = BytesMut::with_capacity(piece.len() + piece.len() / 8);
                 json::string_part(&mut out, &piece);
                 Some(out.freeze())
+            }
+            Some(Part::Binary(mut value)) => {
+                // Cut at a multiple of three bytes, so that only the last piece has padding.
+                let piece = value.split_to(value.len().min(PIECE_BYTES / 4 * 3));
+                if !value.is_empty() {
+                    self.parts.push_front(Part::Binary(value));
+                }
+                Some(Bytes::from(STANDARD.encode(piece)))
             }
             None if self.text.is_empty() => None,
             None => Some(self.text.split().freeze()),
@@ -255,7 +283,6 @@ impl Document {
         self.text.extend_from_slice(b"{\"key\":");
         json::string(&mut self.text, node.path.text().as_bytes());
         if let Some(value) = &node.value {
-            self.text.extend_from_slice(b",\"value\":");
             self.value(value);
         }
 
@@ -276,14 +303,24 @@ impl Document {
     }
 
     fn value(&mut self, value: &Value) {
+        let is_plain = |text: &str| !text.contains(char::REPLACEMENT_CHARACTER);
+        if self.form == ValueForm::Exact && !str::from_utf8(value).is_ok_and(is_plain) {
+            self.text.extend_from_slice(b",\"valueBase64\":");
+            return self.defer(Part::Binary(Bytes::from_owner(value.clone())));
+        }
+
+        self.text.extend_from_slice(b",\"value\":");
         if value.len() <= VALUE_BYTES_MAX {
             return json::string(&mut self.text, value);
         }
+        self.defer(Part::Value(Bytes::from_owner(value.clone())));
+    }
 
+    /// Appends a string that is encoded only as it is sent.
+    fn defer(&mut self, part: Part) {
         self.text.put_u8(b'"');
         self.parts.push_back(Part::Text(self.text.split().freeze()));
-        self.parts
-            .push_back(Part::Value(Bytes::from_owner(value.clone())));
+        self.parts.push_back(part);
         self.text.put_u8(b'"');
     }
 

@@ -86,7 +86,7 @@ async fn listings_nest() {
     let keys = ["/d/a", "/d/b", "/e/f/g", "/_hidden"];
     let store = store(keys.map(|key| (key.to_owned(), Bytes::from("1"))));
     let found = store.get(&Path::root()).expect("the root");
-    let body = listing(found, true, clock());
+    let body = listing(found, true, ValueForm::Lossy, clock());
     assert!(body.size_hint().exact().is_some());
     let wanted = "{\"action\":\"get\",\"node\":{\"key\":\"/\",\"dir\":true,\"nodes\":[{\"key\":\"/d\",\"dir\":true,\
         \"nodes\":[{\"key\":\"/d/a\",\"value\":\"1\",\"modifiedIndex\":1,\"createdIndex\":1},\
@@ -98,7 +98,10 @@ async fn listings_nest() {
     let found = store.get(&path("/e")).expect("a directory");
     let wanted = "{\"action\":\"get\",\"node\":{\"key\":\"/e\",\"dir\":true,\"nodes\":[{\"key\":\"/e/f\",\"dir\":true,\
         \"modifiedIndex\":3,\"createdIndex\":3}],\"modifiedIndex\":3,\"createdIndex\":3}}";
-    assert_eq!(text(listing(found, false, clock())).await, wanted);
+    assert_eq!(
+        text(listing(found, false, ValueForm::Lossy, clock())).await,
+        wanted
+    );
 }
 
 #[tokio::test]
@@ -106,7 +109,12 @@ async fn nodes_that_are_not_shown_are_passed_over_elsewhere() {
     let keys = |count: usize| (0..count).map(|number| (format!("/d/_{number:05}"), Bytes::new()));
     for (count, is_whole) in [(100, true), (5000, false)] {
         let store = store(keys(count).chain([("/d/x".to_owned(), Bytes::new())]));
-        let body = listing(store.get(&path("/d")).expect("there"), true, clock());
+        let body = listing(
+            store.get(&path("/d")).expect("there"),
+            true,
+            ValueForm::Lossy,
+            clock(),
+        );
         assert_eq!(body.size_hint().exact().is_some(), is_whole, "{count}");
         let json: serde_json::Value = serde_json::from_str(&text(body).await).expect("JSON");
         assert_eq!(json["node"]["nodes"].as_array().map(Vec::len), Some(1));
@@ -121,7 +129,12 @@ async fn a_long_listing_comes_in_pieces() {
         "/d1/long".to_owned(),
         Bytes::from("\u{20ac}".repeat(100_000)),
     )]));
-    let mut body = listing(store.get(&Path::root()).expect("the root"), true, clock());
+    let mut body = listing(
+        store.get(&Path::root()).expect("the root"),
+        true,
+        ValueForm::Lossy,
+        clock(),
+    );
     assert_eq!(body.size_hint().exact(), None);
     let mut all = Vec::new();
     while let Some(frame) = body.frame().await {

@@ -2,7 +2,6 @@
 
 pub(super) mod content;
 pub(super) mod listing;
-pub(super) mod lossy;
 pub(super) mod node;
 pub mod path;
 pub mod reserved;

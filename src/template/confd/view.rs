@@ -127,6 +127,7 @@ impl View {
     }
 
     fn to_pair(&self, node: &TreeNode) -> Option<Pair> {
+        trace::note_binary(node);
         if !self.is_visible(node) {
             return None;
         }

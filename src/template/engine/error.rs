@@ -123,6 +123,12 @@ fn describe(source: &str, error: &Error) -> String {
         // Omit the unexpected argument's name if the template may use `**mapping`, because the name
         // could then come from a secret value.
         (kind @ ErrorKind::TooManyArguments, _) if source.contains("**") => kind.to_string(),
+        (ErrorKind::SyntaxError, Some(detail)) if may_be_static(source) => {
+            format!(
+                "{}; if this is not a template, deliver it with `copy`",
+                remove_names(detail)
+            )
+        }
         (ErrorKind::SyntaxError, Some(detail)) => remove_names(detail).to_owned(),
         (ErrorKind::OutOfFuel, _) => String::from("the template takes too long"),
         (ErrorKind::WriteFailure, _) => {
@@ -161,6 +167,12 @@ fn describe(source: &str, error: &Error) -> String {
         Some(keys) if is_about_value && !is_named => format!("{reason} ({keys})"),
         _ => reason,
     }
+}
+
+/// Returns whether a text that does not parse lacks the usual signs of a template.
+fn may_be_static(source: &str) -> bool {
+    let signs = ["{% ", "{%-", "{{ get(", "{{get("];
+    !signs.iter().any(|sign| source.contains(sign))
 }
 
 /// Removes the template's own words from a syntax error. Text that does not parse may be a password

@@ -117,6 +117,8 @@ pub(super) struct Findings {
     pub(super) skipped_keys: BTreeSet<String>,
     /// The number of different keys that were read.
     pub(super) keys_read: usize,
+    /// The message about a value that the template has read, and that is not UTF-8.
+    pub(super) binary: Option<String>,
     /// The error message if the template read a `vars` value that hooks do not support, such as one
     /// encrypted by Ansible Vault. Only the first error is kept.
     pub(super) unusable: Option<String>,

@@ -137,6 +137,18 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
     warnings.extend(found.map(|warning| locate(name, warning.line, &warning.message)));
     let skipped = findings.skipped_backends.iter();
     warnings.extend(skipped.map(|warning| escape_controls(warning)));
+
+    // Only warn if the replaced bytes are not in the output. One malformed announcement, which the
+    // template tests and skips, must not stop a balancer.
+    if let Some(message) = &findings.binary {
+        let message = format!("{name}: {}", escape_controls(message));
+        let is_damaged =
+            |text: &String| text.contains(char::REPLACEMENT_CHARACTER) || text.contains("\\ufffd");
+        if result.as_ref().is_ok_and(is_damaged) {
+            return Err(RenderError::new(message));
+        }
+        warnings.push(message);
+    }
     let text = match result {
         Ok(text) => text,
         Err(error) => return Err(RenderError { warnings, ..error }),

@@ -114,6 +114,7 @@ impl<'s> Program<'s> {
         }
 
         findings.warnings.sort_by_key(|warning| warning.line);
+        findings.binary = trace::take_binary();
         findings.keys_read = trace::count_reads();
         trace::end();
         (result, findings)

@@ -2,6 +2,7 @@
 //!
 //! v3 keys are split at `/`, so a node may have both a value and children. The tree adds a leading slash if a key lacks it.
 
+mod exact;
 mod pages;
 
 use std::collections::BTreeSet;
@@ -20,6 +21,7 @@ use crate::watched::subject::{Api, Subject};
 use crate::watched::v3::{self, Range, Warnings, to_index, to_path};
 use pages::RemoteNodes;
 
+pub(crate) use exact::has_ambiguous_value;
 pub(crate) use pages::{PageIndex, Pages};
 
 /// A snapshot of the watched keys at one store index. Cloning is cheap, because clones share their nodes.
@@ -68,10 +70,12 @@ pub(crate) struct Tree {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TreeNode {
     pub(crate) key: Arc<str>,
-    /// The node's value, if it is valid UTF-8.
+    /// The node's value as text. If it is not UTF-8, it has U+FFFD in v2, and is `None` in v3.
     pub(crate) value: Option<Arc<str>>,
-    /// The raw value of a v3 key. Set only if the value is not valid UTF-8.
+    /// The raw value. Set only if the value is not valid UTF-8.
     pub(crate) binary: Option<Bytes>,
+    /// Whether the v2 API may have replaced bytes of `value`, and the raw value is unknown.
+    pub(crate) is_ambiguous: bool,
     pub(crate) is_dir: bool,
     /// Whether the node has a TTL or a lease, and so can expire. Assumed to be true for a key that
     /// the hook no longer has permission to read.
@@ -160,10 +164,7 @@ impl Tree {
     /// Sets or removes a key in this local copy only, for example to preview a change. Like
     /// `etcdctl apply`, also removes directories that become empty.
     pub(crate) fn assume(&mut self, key: &str, value: Option<&[u8]>, warnings: &mut Warnings) {
-        let value = value.map(|value| match self.api {
-            Api::V2 => Bytes::from(String::from_utf8_lossy(value).into_owned()),
-            Api::V3 => Bytes::copy_from_slice(value),
-        });
+        let value = value.map(Bytes::copy_from_slice);
         self.write(key.as_bytes(), value.as_ref(), false, warnings);
         self.digest = OnceLock::new();
     }
@@ -208,6 +209,7 @@ impl Tree {
         self.store(TreeNode {
             key: key.into(),
             is_dir: value.is_none(),
+            is_ambiguous: value.as_deref().is_some_and(exact::is_ambiguous),
             is_transient,
             value,
             ..TreeNode::default()
@@ -279,7 +281,10 @@ impl Tree {
         self.has_kept_keys = !keys.is_empty();
         for node in keys.iter().filter_map(|key| earlier.find(&clean(key))) {
             if self.api == Api::V2 {
-                self.insert(&node.key, node.value.clone(), true);
+                self.store(TreeNode {
+                    is_transient: true,
+                    ..TreeNode::clone(node)
+                });
             } else {
                 let value = node.bytes().map(Bytes::copy_from_slice);
                 self.write(node.stored_key().as_bytes(), value.as_ref(), true, warnings);
@@ -306,6 +311,16 @@ impl Tree {
     /// paths, such as `/a//b` or `/a/../b`.
     pub(crate) fn count_omitted(&self) -> usize {
         self.omitted.len()
+    }
+
+    /// Returns a v3 key below `prefix` that is not a valid path, if there is one.
+    pub(crate) fn find_omitted(&self, prefix: &str) -> Option<String> {
+        let directory = format!("{prefix}/");
+        let key = self
+            .omitted
+            .keys()
+            .find(|key| key.starts_with(directory.as_bytes()))?;
+        Some(String::from_utf8_lossy(key).into_owned())
     }
 
     /// Applies the v3 events that are newer than the tree. `events` must consist of complete revisions.
@@ -356,17 +371,8 @@ impl Tree {
         };
 
         let mut node = self.find_or_new(&clean(key));
-        node.value = value.and_then(|value| Some(str::from_utf8(value).ok()?.into()));
-        node.encoded = OnceLock::new();
+        node.set_value(self.api, value.map(|value| &value[..]));
         node.is_transient = is_transient;
-        node.binary = if node.value.is_none() {
-            value.cloned()
-        } else {
-            None
-        };
-        if node.binary.is_some() {
-            warnings.add(node.describe_binary());
-        }
 
         // Store or remove the node, and then update its ancestors. v3 has no real directories, so
         // an ancestor counts as a directory only while it has children.
@@ -511,10 +517,12 @@ impl Tree {
         let omitted = omitted.flat_map(|(key, value)| [b"file".as_slice(), key, value]);
         let parts = nodes.into_iter().flat_map(|node| {
             let kind = if node.has_value() { "file" } else { "dir" };
+            // Prefer the text, because hosts before 0.5.0 know nothing else of a v2 value.
+            let text = node.value.as_deref().map(str::as_bytes);
             [
                 kind.as_bytes(),
                 node.key.as_bytes(),
-                node.bytes().unwrap_or_default(),
+                text.or(node.bytes()).unwrap_or_default(),
             ]
         });
         digest(parts.chain(omitted))
@@ -530,7 +538,7 @@ impl TreeNode {
 
     pub(crate) fn bytes(&self) -> Option<&[u8]> {
         let text = self.value.as_deref().map(str::as_bytes);
-        text.or(self.binary.as_deref())
+        self.binary.as_deref().or(text)
     }
 
     pub(crate) fn has_value(&self) -> bool {
@@ -539,7 +547,7 @@ impl TreeNode {
 
     pub(crate) fn describe_binary(&self) -> String {
         format!(
-            "the value of {} is not UTF-8; a template can read it only as node(KEY).base64",
+            "the value of {} is not UTF-8; deliver it with `copy`, since a template can read it only as node(KEY).base64",
             excerpt(self.stored_key())
         )
     }

@@ -7,7 +7,7 @@
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut};
 use serde::{Deserialize, Serialize};
 
 use super::{Tree, TreeNode, depth};
@@ -42,6 +42,7 @@ pub(crate) struct PageIndex {
 /// The nodes of a tree as the rendering process sees them. They are fetched from the parent process
 /// on demand, a page at a time.
 pub(super) struct RemoteNodes {
+    api: Api,
     pages: Vec<RemotePage>,
     fetch: Box<dyn Fn(usize) -> Vec<u8> + Send + Sync>,
 }
@@ -122,6 +123,7 @@ impl PageIndex {
             nodes: OnceLock::new(),
         });
         tree.remote = Some(Arc::new(RemoteNodes {
+            api: self.api,
             pages: pages.collect(),
             fetch: Box::new(fetch),
         }));
@@ -158,7 +160,7 @@ impl RemoteNodes {
     fn load(&self, number: usize) -> &[(usize, Arc<TreeNode>)] {
         self.pages[number]
             .nodes
-            .get_or_init(|| decode(&(self.fetch)(number)))
+            .get_or_init(|| decode(self.api, &(self.fetch)(number)))
     }
 }
 
@@ -168,7 +170,7 @@ impl fmt::Debug for RemoteNodes {
     }
 }
 
-fn decode(mut page: &[u8]) -> Vec<(usize, Arc<TreeNode>)> {
+fn decode(api: Api, mut page: &[u8]) -> Vec<(usize, Arc<TreeNode>)> {
     let mut nodes = Vec::new();
     while !page.is_empty() {
         let flags = page.get_u8();
@@ -179,16 +181,14 @@ fn decode(mut page: &[u8]) -> Vec<(usize, Arc<TreeNode>)> {
             key: key.into(),
             value: None,
             binary: None,
+            is_ambiguous: false,
             is_dir: flags & IS_DIR != 0,
             is_relative: flags & IS_RELATIVE != 0,
             is_transient: flags & IS_TRANSIENT != 0,
             encoded: OnceLock::new(),
         };
         if flags & HAS_VALUE != 0 {
-            match str::from_utf8(value) {
-                Ok(text) => node.value = Some(text.into()),
-                Err(_) => node.binary = Some(Bytes::copy_from_slice(value)),
-            }
+            node.set_value(api, Some(value));
         }
         nodes.push((depth(key), Arc::new(node)));
     }

@@ -46,6 +46,7 @@ pub(crate) use commands::preview::{KeyChange, Previewer};
 pub(super) use keys::feed::Feeds;
 pub(super) use keys::prefix_watch::PrefixWatch;
 pub(crate) use keys::state::{read_part, read_state};
+pub(crate) use output::{Content, Rendered};
 pub(crate) use plan::StatePlan;
 pub(crate) use rendering::render::{
     PrepareError, check_templates, decode_template, describe_error, guess_type_mistakes,

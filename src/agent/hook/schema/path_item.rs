@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::field::{self, Expected, as_name, expected, require};
 use super::template::{self, Check, Template, optional};
-use crate::agent::hook::subject::Subject;
+use crate::agent::hook::subject::{Subject, is_clean};
 use crate::yaml::node::{Node, Value};
 
 const TEMPLATE_SOURCES: [&str; 3] = ["source", "inline", "source-key"];
@@ -39,6 +39,16 @@ pub(crate) enum PathKind {
     /// A symbolic link to this target.
     Link(PathBuf),
     Absent,
+}
+
+impl PathItem {
+    /// Returns the key of a `copy`, or the prefix of a `copy-dir`.
+    pub(crate) fn source(&self) -> Option<&str> {
+        match &self.kind {
+            PathKind::Copy(key) | PathKind::CopyDir(key) => Some(key),
+            PathKind::Directory | PathKind::Link(_) | PathKind::Absent => None,
+        }
+    }
 }
 
 /// The syntax of one kind of item.
@@ -224,9 +234,18 @@ fn check_place(
 }
 
 fn watched_key(node: &Node, subjects: &[Subject]) -> Result<String, Expected> {
-    let key = template::source_key(node)?;
+    const WHAT: &str =
+        "a key such as /config/app/logo.png, without //, . or .. in it and without a placeholder";
+
+    let key = as_name(node)
+        .map(|key| key.trim_end_matches('/'))
+        .filter(|key| {
+            let has_placeholder = key.contains("{{") || key.contains("${");
+            is_clean(key) && !key.contains(char::is_control) && !has_placeholder
+        });
+    let key = require(key, WHAT, node)?;
     require(
-        template::find_watched(&key, subjects),
+        template::find_watched(key, subjects),
         template::WATCHED,
         node,
     )

@@ -229,7 +229,7 @@ fn text(node: &Node) -> Result<TemplateText, Expected> {
     }
 }
 
-pub(super) fn source_key(node: &Node) -> Result<String, Expected> {
+fn source_key(node: &Node) -> Result<String, Expected> {
     const WHAT: &str =
         "a key such as /config/app/app.conf, without //, . or .. in it and without a template";
     let key = as_str(node)

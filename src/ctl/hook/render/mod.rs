@@ -75,7 +75,7 @@ struct RenderFlags {
     hook: Vec<String>,
     #[arg(
         long,
-        help = "Run the check of each template on its file, as the current user."
+        help = "Run the check of each template and copy on its file, as the current user."
     )]
     check: bool,
 }
@@ -166,21 +166,17 @@ fn select_hooks(flags: &RenderFlags, keys: &SiteKeys) -> Result<Hooks, Exit> {
         )?;
     }
 
-    hooks.retain(|_, found| {
-        !found
-            .as_ref()
-            .is_ok_and(|found| found.hook.templates.is_empty())
-    });
+    hooks.retain(|_, found| !found.as_ref().is_ok_and(|found| !found.hook.has_files()));
     if let Some(name) = flags.hook.iter().find(|name| !hooks.contains_key(*name)) {
         return Err(Exit::usage(format!(
-            "--hook: there is no hook {name} with `templates`"
+            "--hook: there is no hook {name} with `templates` or `files`"
         )));
     }
     hooks.retain(|name, _| flags.hook.is_empty() || flags.hook.contains(name));
 
     if hooks.is_empty() {
         return Err(Exit::usage(
-            "found no hook with `templates`; name the hooks with --hooks-dir or --hooks-from",
+            "found no hook with `templates` or `files`; name the hooks with --hooks-dir or --hooks-from",
         ));
     }
     Ok(hooks)
@@ -213,17 +209,6 @@ impl HostRenderer<'_> {
         result.warnings = self.keys.warn_of_missing(hook);
         result.warnings.extend(hook.list_warnings());
 
-        for template in &hook.templates {
-            let writer = self.writers.entry(template.dest.clone());
-            let writer = writer.or_insert_with(|| result.name.clone());
-            if *writer != result.name {
-                return Err(format!(
-                    "{} is also written by the hook {writer}; select the hooks of this host with --hook",
-                    template.dest.display()
-                ));
-            }
-        }
-
         let keys = self.keys.list(hook.api);
         let rendering = render_offline(&result.name, hook, directory, &keys, &self.host);
         let secret =
@@ -234,13 +219,23 @@ impl HostRenderer<'_> {
                 .iter()
                 .map(|warning| secret.hide(warning)),
         );
-        let texts = rendering
-            .texts
+        let paths = rendering
+            .paths
             .map_err(|error| secret.hide(&error.to_string()))?;
 
-        result.files = found
-            .write(&self.root, &texts)
-            .map_err(|error| error.to_string())?;
+        for path in &paths {
+            let writer = self.writers.entry(path.dest.clone());
+            let writer = writer.or_insert_with(|| result.name.clone());
+            if *writer != result.name {
+                return Err(format!(
+                    "{} is also written by the hook {writer}; select the hooks of this host with --hook",
+                    path.dest.display()
+                ));
+            }
+        }
+
+        result.files =
+            CheckoutHook::write(&self.root, &paths).map_err(|error| error.to_string())?;
         Ok(())
     }
 }

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::agent::hook::reconcile::keys::tree::{Tree, clean};
+use crate::agent::hook::reconcile::output::Rendered;
+use crate::agent::hook::reconcile::rendering::copies::{check_hidden, list_wanted};
 use crate::agent::hook::reconcile::rendering::render::{PrepareError, Templates, compile};
 use crate::agent::hook::schema::file::Hook;
 use crate::agent::hook::subject::{Api, Subject};
@@ -23,9 +25,8 @@ pub(crate) struct OfflineHost {
 
 #[derive(Debug)]
 pub(crate) struct OfflineRendering {
-    /// The rendered output of each template, in the order in which the hook file lists the
-    /// templates.
-    pub(crate) texts: Result<Vec<String>, PrepareError>,
+    /// The paths of the hook, in the order of [`list_wanted`].
+    pub(crate) paths: Result<Vec<Rendered>, PrepareError>,
     pub(crate) warnings: Vec<String>,
 }
 
@@ -65,7 +66,7 @@ pub(crate) fn render_offline(
     };
 
     let mut warnings = key_warnings.all().to_vec();
-    let texts = templates.to_job(&tree, host).and_then(|job| {
+    let paths = templates.to_job(&tree, host).and_then(|job| {
         let rendering = sandbox::run_blocking(&job, &tree)?;
         warnings.extend(rendering.warnings);
 
@@ -75,13 +76,15 @@ pub(crate) fn render_offline(
             compile(Task::Check, job.templates).unwrap_or_else(|error| vec![error.to_string()]);
         found.retain(|warning| !warnings.contains(warning));
         warnings.extend(found);
-        Ok(rendering.texts)
+
+        check_hidden(hook, &keys)?;
+        Ok(list_wanted(hook, &tree, rendering.texts, &[])?)
     });
 
-    if let Err(error) = &texts {
+    if let Err(error) = &paths {
         warnings.extend_from_slice(error.warnings());
     }
-    OfflineRendering { texts, warnings }
+    OfflineRendering { paths, warnings }
 }
 
 /// Returns the snapshot that a hook on `subjects` would have if the store contained only `keys`.
@@ -119,36 +122,40 @@ fn list_v2(subject: &Subject, keys: &[(&str, &[u8])]) -> Tree {
         Some(_) | None => false,
     };
 
-    // Iterate in reverse, so that the last value of a repeated key wins. `Tree::new` keeps the
-    // first value that it sees.
     let mut nodes = Vec::new();
-    for (key, value) in keys.iter().rev() {
+    for (key, _) in keys {
         let key = clean(key);
         let directories = key.match_indices('/').map(|(end, _)| &key[..end]);
         nodes.extend(
             directories
                 .filter(|path| is_listed(path))
-                .map(|path| to_node(path, None)),
+                .map(|path| to_directory(path)),
         );
         if is_listed(&key) {
-            nodes.push(to_node(&key, Some(value)));
+            nodes.push(Node {
+                key,
+                ..Node::default()
+            });
         }
     }
 
     let exists = root == "/" || !nodes.is_empty();
     let listing = Node {
         nodes,
-        ..to_node(&root, None)
+        ..to_directory(&root)
     };
-    Tree::new(&subject.key, 0, exists.then_some(listing))
+
+    let mut tree = Tree::new(&subject.key, 0, exists.then_some(listing));
+    for (key, value) in keys {
+        tree.set_exact(key, value);
+    }
+    tree
 }
 
-/// Builds a v2 node that holds `value`, or a directory if `value` is `None`.
-fn to_node(key: &str, value: Option<&[u8]>) -> Node {
+fn to_directory(key: &str) -> Node {
     Node {
         key: key.to_owned(),
-        dir: value.is_none(),
-        value: value.map(|bytes| String::from_utf8_lossy(bytes).into_owned()),
+        dir: true,
         ..Node::default()
     }
 }

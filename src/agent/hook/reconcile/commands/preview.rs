@@ -1,6 +1,7 @@
 //! Dry-runs hooks, and shows the changes that they would make to their files as diffs.
 
 use std::collections::btree_map::{BTreeMap, Entry};
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use similar::TextDiff;
 use crate::agent::hook::PrintLine;
 use crate::agent::hook::reconcile::keys::state::{KeyReadError, read_parts};
 use crate::agent::hook::reconcile::keys::tree::Tree;
-use crate::agent::hook::reconcile::output::Rendered;
+use crate::agent::hook::reconcile::output::{Content, Rendered};
 use crate::agent::hook::reconcile::plan::{BALANCER_WARNING, StatePlan};
 use crate::agent::hook::reconcile::rendering::prepare::{PrepareError, look_up_host, prepare};
 use crate::agent::hook::reconcile::rendering::secrecy::{SecretTemplates, hide_secrets};
@@ -33,7 +34,7 @@ const DIFF_TIME_MIN: Duration = Duration::from_millis(20);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Preview {
     pub(crate) path: PathBuf,
-    /// A unified diff against the file on disk; empty if the file would not change.
+    /// A unified diff for a template, and one line for another path. Empty if nothing would change.
     pub(crate) diff: String,
 }
 
@@ -117,9 +118,25 @@ impl<'a> Previewer<'a> {
             warn(&format!("held: {}", hold.describe()));
         }
 
-        Ok(prepared
-            .files
-            .map(|files| files.into_iter().map(|file| self.compare(file)).collect()))
+        Ok(prepared.files.map(|paths| self.compare_all(plan, paths)))
+    }
+
+    /// Compares each path with the disk. Leaves out the unchanged paths of a copied tree.
+    fn compare_all(&mut self, plan: &StatePlan, paths: Vec<Rendered>) -> Vec<Preview> {
+        let items = plan.hook.list_dests().count();
+        let mut previews = Vec::new();
+
+        for (index, path) in paths.into_iter().enumerate() {
+            let preview = if index < plan.hook.templates.len() {
+                self.compare(path)
+            } else {
+                summarize(path)
+            };
+            if index < items || !preview.diff.is_empty() {
+                previews.push(preview);
+            }
+        }
+        previews
     }
 
     fn compare(&mut self, file: Rendered) -> Preview {
@@ -151,5 +168,44 @@ impl<'a> Previewer<'a> {
             path: file.dest,
             diff,
         }
+    }
+}
+
+/// Describes the change of a path without its content, because a copy is often binary or secret.
+fn summarize(path: Rendered) -> Preview {
+    let found = path.dest.symlink_metadata().ok();
+    let (is_current, action) = match &path.content {
+        Content::File(bytes) => {
+            let is_file = found.as_ref().is_some_and(|found| found.is_file());
+            let is_equal =
+                is_file && std::fs::read(&path.dest).is_ok_and(|old| old[..] == bytes[..]);
+            (is_equal, String::from("copy from its key"))
+        }
+        Content::Directory => (
+            found.as_ref().is_some_and(|found| found.is_dir()),
+            String::from("create the directory"),
+        ),
+        Content::Link(target) => (
+            path.dest.read_link().is_ok_and(|old| old == *target),
+            format!("link to {}", target.display()),
+        ),
+        Content::Absent => (found.is_none(), String::from("remove")),
+    };
+
+    let has_other_access = found.is_some_and(|found| {
+        path.mode.is_some_and(|mode| mode != found.mode() & 0o7777)
+            || path.owner.user.is_some_and(|user| user != found.uid())
+            || path.owner.group.is_some_and(|group| group != found.gid())
+    });
+    let diff = if !is_current {
+        format!("{}: {action}\n", path.dest.display())
+    } else if has_other_access {
+        format!("{}: set the mode and the owner\n", path.dest.display())
+    } else {
+        String::new()
+    };
+    Preview {
+        path: path.dest,
+        diff,
     }
 }

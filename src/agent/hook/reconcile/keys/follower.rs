@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::replica::{Part, Replica};
 use super::state::{KeyReadError, PROBE_AFTER, SETTLE_MAX, read_parts};
-use super::tree::Tree;
+use super::tree::{Tree, has_ambiguous_value};
 use crate::agent::hook::read_error::ReadError;
 use crate::agent::hook::subject::{Api, Subject};
 use crate::agent::hook::v3::{self, Warnings};
@@ -223,7 +223,10 @@ impl Follower {
                     return self.catch_up(index, watches).await;
                 }
             }
-            Update::Changes(changes) => self.apply(at, changes),
+            Update::Changes(changes) => {
+                self.list_if_ambiguous(at, &changes).await?;
+                self.apply(at, changes);
+            }
             Update::Progress(index) if self.phase == Phase::Live => {
                 self.replica.advance(at, index);
                 let reached = self.replica.reached();
@@ -320,6 +323,28 @@ impl Follower {
         Ok(())
     }
 
+    /// Lists the keys again if a v2 event may have replaced bytes of its value. The listing also
+    /// overtakes the other events of the same transaction.
+    async fn list_if_ambiguous(
+        &mut self,
+        at: usize,
+        changes: &Changes,
+    ) -> Result<(), Box<KeyReadError>> {
+        let tree = &self.replica.parts[at].tree;
+        let is_new = self.phase != Phase::NeedsListing && changes.last_index() > tree.index;
+        let is_ambiguous =
+            matches!(changes, Changes::V2(change) if has_ambiguous_value(&change.event));
+        if !is_new || !is_ambiguous || !tree.is_oxetcd {
+            return Ok(());
+        }
+
+        if self.members.contains(&None) {
+            self.interrupt(Phase::NeedsListing);
+            return Ok(());
+        }
+        Box::pin(self.relist(changes.last_index())).await
+    }
+
     fn apply(&mut self, at: usize, changes: Changes) {
         if self.phase == Phase::NeedsListing {
             return;
@@ -387,7 +412,9 @@ impl Follower {
             let served = self.replica.snapshot();
             self.list(self.replica.index()).await?;
             let trees = served.zip(self.replica.snapshot());
-            self.publish(trees.is_some_and(|(old, new)| old.digest() != new.digest()));
+            self.publish(trees.is_some_and(|(old, new)| {
+                old.digest() != new.digest() || old.digest_binaries() != new.digest_binaries()
+            }));
         } else if self.replica.snapshot().is_some() {
             self.serve();
         } else {

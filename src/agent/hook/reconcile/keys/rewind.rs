@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::state::{SETTLE_MAX, read_events, read_part, read_parts};
 use super::tree::Tree;
-use crate::agent::hook::listing;
+use crate::agent::hook::listing::{self, Values};
 use crate::agent::hook::subject::{Api, Subject};
 use crate::agent::hook::v3::{self, Warnings, to_index};
 use crate::client::Client;
@@ -61,11 +61,13 @@ pub(crate) async fn read_past(
         }
 
         let tree = Tree::join(parts);
-        let state = tree.to_state();
-        if wanted.has_values_of(&View {
-            state,
-            ..View::default()
-        }) {
+        let is_wanted = |state: String| {
+            wanted.has_values_of(&View {
+                state,
+                ..View::default()
+            })
+        };
+        if is_wanted(tree.to_state()) || is_wanted(tree.to_exact_state()) {
             return Some(tree);
         }
     }
@@ -99,6 +101,10 @@ async fn rewind(
             .prev_node
             .as_ref()
             .and_then(|node| node.value.as_deref());
+        // An event may have replaced bytes. Only the history of changes has the exact value.
+        if before.is_some_and(|text| text.contains(char::REPLACEMENT_CHARACTER)) {
+            return None;
+        }
         tree.assume(&event.node.key, before.map(str::as_bytes), warnings);
     }
     Some(())
@@ -111,7 +117,10 @@ async fn find_first_write(client: &Client, subject: &Subject, after: u64) -> Opt
         let range = v3::read(client, subject, 0).await.ok()?;
         indices.extend(range.keys.iter().map(|key| to_index(key.mod_revision)));
     } else {
-        let mut nodes = Vec::from_iter(listing::read_tree(client, subject, 0).await.ok()?.1);
+        let (found, _) = listing::read_tree(client, subject, 0, Values::Exact)
+            .await
+            .ok()?;
+        let mut nodes = Vec::from_iter(found.node);
         while let Some(node) = nodes.pop() {
             indices.push(node.modified_index);
             nodes.extend(node.nodes);

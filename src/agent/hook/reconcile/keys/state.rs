@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
-use super::tree::Tree;
+use super::tree::{Tree, has_ambiguous_value};
 use crate::agent::hook::coverage::Coverage;
-use crate::agent::hook::listing;
+use crate::agent::hook::listing::{self, Values};
 use crate::agent::hook::read_error::ReadError;
 use crate::agent::hook::subject::{Api, Subject};
 use crate::agent::hook::v3::{self, Warnings};
@@ -48,13 +48,14 @@ impl KeyReadError {
     }
 }
 
-/// Reads the keys linearizably. Returns the store index, and the digest by which a rollout identifies their values.
+/// Reads the keys linearizably. Returns the store index, and the digest by which a rollout identifies their values:
+/// first for a hook without copies, and then for a hook with copies.
 pub(crate) async fn read_state(
     client: &Arc<Client>,
     subjects: &[Subject],
-) -> Result<(u64, String), Box<KeyReadError>> {
+) -> Result<[(u64, String); 2], Box<KeyReadError>> {
     let tree = Tree::join(read_parts(client, subjects, 0, &[], &mut Warnings::default()).await?);
-    Ok((tree.index, tree.to_state()))
+    Ok([tree.to_state(), tree.to_exact_state()].map(|state| (tree.index, state)))
 }
 
 /// Reads a linearizable snapshot of the watched keys, and returns one tree per item of `subjects`.
@@ -102,8 +103,12 @@ pub(crate) async fn read_part(
     // Missing permissions can hide some of the hook's keys. `listed` is the part that this read can
     // see, and `watched` is the part that a watch can see.
     let (mut tree, listed, watched) = if subject.api == Api::V2 {
-        let (index, node, coverage) = listing::read_tree(client, subject, index).await?;
-        (Tree::new(&subject.key, index, node), coverage, coverage)
+        let (found, coverage) = listing::read_tree(client, subject, index, Values::Exact).await?;
+        let mut tree = Tree::new(&subject.key, found.index, found.node);
+        for (key, value) in &found.exact {
+            tree.set_exact(key, value);
+        }
+        (tree, coverage, coverage)
     } else {
         let range = v3::read(client, subject, index).await?;
         let watched = range.coverage;
@@ -190,6 +195,9 @@ async fn replay(
     }
 
     for change in read_events(client, subject, tree.index, until).await? {
+        if has_ambiguous_value(&change.event) {
+            return None;
+        }
         tree.apply(&change.event);
     }
     Some(())

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
+use super::copies::CopyError;
 use super::prepare::{PrepareError, Prepared, look_up_host, prepare};
 use super::secrecy::hide_secrets;
 use crate::agent::hook::PrintLine;
@@ -106,7 +107,10 @@ impl HookRenderer {
             never = self.show_if_slow() => match never {},
         };
         if let Err(error) = &prepared.files
-            && matches!(**error, PrepareError::Lost(_))
+            && matches!(
+                **error,
+                PrepareError::Lost(_) | PrepareError::Copy(CopyError::Ambiguous(_))
+            )
         {
             return Err(HostFailure(error.to_string()));
         }

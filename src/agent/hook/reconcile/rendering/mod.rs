@@ -2,11 +2,13 @@
 //!
 //! - `render` reads the templates and passes them to the sandbox.
 //! - `prepare` renders all of them from one snapshot of the keys.
+//! - `copies` adds the copies, directories, links and absent paths.
 //! - `latest` cancels a rendering when newer keys arrive.
 //! - `secrecy` keeps the text of secret templates out of messages.
 //! - `resolver` looks up the host names of backends.
 //! - `empty_source` waits while a template file is empty because it is being overwritten.
 
+pub(crate) mod copies;
 pub(crate) mod empty_source;
 pub(crate) mod latest;
 pub(crate) mod prepare;

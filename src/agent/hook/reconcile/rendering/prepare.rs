@@ -5,10 +5,11 @@ use std::sync::{Arc, PoisonError};
 
 use tokio::task::{JoinError, spawn_blocking};
 
+use super::copies::list_wanted;
 use super::render::Templates;
 use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::hook::reconcile::keys::tree::Tree;
-use crate::agent::hook::reconcile::output::{Content, Rendered, Signature};
+use crate::agent::hook::reconcile::output::{Rendered, Signature};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::claim::ClaimError;
 use crate::agent::hook::reconcile::storage::origin::find_hold;
@@ -129,7 +130,10 @@ impl Prepared {
             .as_ref()
             .map(|rendering| rendering.skipped_keys.clone())
             .unwrap_or_default();
-        let files = rendering.map(|rendering| to_files(plan, rendering.texts));
+        let files = rendering.and_then(|rendering| {
+            list_wanted(&plan.hook, tree, rendering.texts, &plan.list_owners())
+                .map_err(PrepareError::Copy)
+        });
 
         let tree_digest = if plan.has_templates() {
             String::new()
@@ -137,8 +141,8 @@ impl Prepared {
             plan.digest_values(tree)
         };
         let digest = match &files {
-            Ok(files) if files.is_empty() => tree_digest.clone(),
-            Ok(files) => digest(files.iter().map(|file| file.content.as_bytes())),
+            Ok(_) if !plan.has_templates() => tree_digest.clone(),
+            Ok(files) => digest_paths(plan, files),
             Err(error) => digest([error.to_string().as_bytes()]),
         };
 
@@ -146,7 +150,10 @@ impl Prepared {
             index: tree.index,
             tree: tree_digest,
             is_outdated: plan.is_outdated_in(tree),
-            state: plan.at_once.map(|_| tree.to_state()).unwrap_or_default(),
+            state: plan
+                .at_once
+                .map(|_| to_state(plan, tree))
+                .unwrap_or_default(),
             is_missing: tree.parts()[0].is_missing(),
             is_partial: tree.is_partial,
             gap: tree.find_gap(),
@@ -252,18 +259,25 @@ async fn run_off_thread<T: Send + 'static>(
     spawn_blocking(move || work(&plan, &tree)).await
 }
 
-fn to_files(plan: &StatePlan, texts: Vec<String>) -> Vec<Rendered> {
-    let files = plan
-        .files
-        .iter()
-        .zip(texts)
-        .map(|(file, content)| Rendered {
-            dest: file.dest.clone(),
-            content: Content::File(content.into()),
-            mode: file.mode,
-            owner: file.owner,
-        });
-    files.collect()
+/// Returns the digest of a hook's paths. For templates alone, it covers only their contents.
+fn digest_paths(plan: &StatePlan, paths: &[Rendered]) -> String {
+    if plan.hook.paths.is_empty() {
+        return digest(paths.iter().map(|path| path.content.as_bytes()));
+    }
+
+    let describe =
+        |path: &Rendered| format!("{} {}", path.content.to_digest(), path.dest.display());
+    let lines = Vec::from_iter(paths.iter().map(describe));
+    digest(lines.iter().map(String::as_bytes))
+}
+
+/// Returns the digest by which the hook's rollout identifies the keys in `tree`.
+fn to_state(plan: &StatePlan, tree: &Tree) -> String {
+    if plan.hook.paths.iter().any(|item| item.source().is_some()) {
+        tree.to_exact_state()
+    } else {
+        tree.to_state()
+    }
 }
 
 /// Fetches the host's name and address from its daemon, if `vars` or a template needs them. Fails

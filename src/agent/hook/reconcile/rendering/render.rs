@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use super::copies::CopyError;
 use crate::agent::hook::reconcile::keys::tree::{Tree, clean};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::claim::ClaimError;
@@ -30,6 +31,10 @@ pub(crate) enum PrepareError {
     /// The key or file that holds a template is unreadable, too long, or not text.
     #[error("{0}: not usable as a template: {1}")]
     Unusable(String, std::io::Error),
+    #[error("{0}: not usable as a template: {1}, or deliver its bytes unchanged with `copy`")]
+    NotText(String, std::io::Error),
+    #[error(transparent)]
+    Copy(#[from] CopyError),
     #[error("cannot render {0}")]
     Render(SandboxError),
     #[error(transparent)]
@@ -234,7 +239,13 @@ fn is_in_key(template: &Template) -> bool {
 /// Decodes a key's value with the same size limit and encoding rules as a template file.
 pub(crate) fn decode_template(key: &str, value: &[u8]) -> Result<String, PrepareError> {
     let text = user_file::read_bytes_from(value, user_file::SIZE_MAX).and_then(user_file::decode);
-    text.map_err(|error| PrepareError::Unusable(key.to_owned(), error))
+    text.map_err(|error| {
+        if error.kind() == std::io::ErrorKind::InvalidData {
+            PrepareError::NotText(key.to_owned(), error)
+        } else {
+            PrepareError::Unusable(key.to_owned(), error)
+        }
+    })
 }
 
 #[cfg(test)]

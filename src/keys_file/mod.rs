@@ -7,6 +7,7 @@ mod include;
 mod owner;
 mod parse;
 mod problem;
+mod tracked;
 mod write;
 
 use std::collections::BTreeMap;
@@ -40,13 +41,15 @@ pub(crate) struct KeysFile {
     prefixes: BTreeMap<String, Position>,
     keys: BTreeMap<String, Located<Vec<u8>>>,
     sources: BTreeMap<String, ValueSource>,
+    /// The warnings about included files, each with its line.
+    warnings: Vec<(usize, String)>,
     text: String,
 }
 
 /// The place where the value of a key is written.
 #[derive(Debug)]
 enum ValueSource {
-    /// The path after `!file`.
+    /// The path after `!file`, or that of a file below `!dir`.
     Included(String),
     Inline(Position),
 }
@@ -100,10 +103,11 @@ impl KeysFile {
             .map(|(key, found)| (key.as_str(), found.value.as_slice()))
     }
 
-    /// Returns a line number and a warning for each key or directory that v2 hides because its name begins with `_`.
+    /// Returns a line number and a warning for each included backup file, and for each key or directory
+    /// that v2 hides because its name begins with `_`.
     pub(crate) fn list_warnings(&self) -> Vec<(usize, String)> {
         if self.api == Some(Api::V3) {
-            return Vec::new();
+            return self.warnings.clone();
         }
 
         // Warn only once about a hidden directory, at the line of the first key below it.
@@ -115,7 +119,7 @@ impl KeysFile {
             }
         }
 
-        let mut warnings = Vec::new();
+        let mut warnings = self.warnings.clone();
         for (path, line) in lines {
             let text = format!(
                 "{path} is hidden, because its name begins with _: templates skip it, and apply will not remove it \
@@ -187,7 +191,7 @@ fn is_json(path: &Path, text: &str) -> bool {
 }
 
 /// Returns the canonical directory of the keys file at `path`, or `None` for a stream such as a
-/// pipe. The `!file` tag is confined to this directory.
+/// pipe. The paths of `!file` and `!dir` start there.
 fn find_directory(path: &Path) -> Option<PathBuf> {
     // Take the parent before resolving symlinks. Otherwise, a keys file that is a symlink could
     // give `!file` access to any directory.

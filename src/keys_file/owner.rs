@@ -10,10 +10,7 @@ use crate::util::user_file::{self, MIB};
 /// Returns the name under which the cluster records a keys file as the owner of its keys. It is
 /// `REPOSITORY/PATH` inside a git repository, and `DIRECTORY/FILE` elsewhere.
 pub(super) fn name_owner(directory: &Path, path: &Path) -> String {
-    let root = directory
-        .ancestors()
-        .find(|ancestor| ancestor.join(".git").exists());
-    let root = root.unwrap_or(directory);
+    let root = find_repository(directory).unwrap_or(directory);
 
     let mut owner = match name_repository(root) {
         Some(name) => PathBuf::from(name),
@@ -26,17 +23,30 @@ pub(super) fn name_owner(directory: &Path, path: &Path) -> String {
     name[name.ceil_char_boundary(name.len().saturating_sub(FILE_BYTES_MAX))..].to_owned()
 }
 
+/// Returns the root of the git checkout that contains `directory`.
+pub(super) fn find_repository(directory: &Path) -> Option<&Path> {
+    directory
+        .ancestors()
+        .find(|ancestor| ancestor.join(".git").exists())
+}
+
+pub(super) fn find_git_directory(root: &Path) -> Option<PathBuf> {
+    let git = root.join(".git");
+    if !git.is_file() {
+        return Some(git);
+    }
+
+    // Follow the `gitdir:` pointer, because `.git` is a file in worktrees and submodules.
+    let pointer = user_file::read(&git, MIB).ok()?;
+    Some(root.join(pointer.strip_prefix("gitdir:")?.trim()))
+}
+
 /// Returns the repository's name, such as `site` for the origin `https://example.com/ops/site.git`.
 /// Without an origin, takes the name from the checkout's path.
 fn name_repository(root: &Path) -> Option<String> {
     // Read git's files directly, because CI may not have `git` installed.
     let read = |path: &Path| user_file::read(path, MIB).ok();
-    let mut git = root.join(".git");
-
-    // Follow the `gitdir:` pointer, because `.git` is a file in worktrees and submodules.
-    if git.is_file() {
-        git = root.join(read(&git)?.strip_prefix("gitdir:")?.trim());
-    }
+    let mut git = find_git_directory(root)?;
     if let Some(common) = read(&git.join("commondir")) {
         git = git.join(common.trim()).canonicalize().ok()?;
     }

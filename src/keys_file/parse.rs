@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde::de::IgnoredAny;
 
-use super::include::read_included;
+use super::include::{Includes, is_leftover};
 use super::{KeysFile, KeysFileError, KeysProblem, ValueSource, list_parents};
 use crate::api::Api;
 use crate::fleet::history::{APPLY_BYTES_MAX, APPLY_KEYS_MAX};
@@ -26,14 +26,14 @@ struct NamedNode<'n> {
 }
 
 struct KeysParser<'d> {
-    directory: Option<&'d Path>,
+    includes: Includes<'d>,
     tags: ScalarTags,
     file: KeysFile,
     /// The total size in bytes of the keys and values parsed so far.
     bytes: usize,
 }
 
-/// Parses a keys file. Its `!file` tags may only include files below `directory`.
+/// Parses a keys file. The paths of its `!file` and `!dir` tags start at `directory`.
 pub(super) fn parse(text: &str, directory: Option<&Path>) -> Result<KeysFile, KeysFileError> {
     let (root, tags) =
         read_strictly(text).map_err(|error| KeysProblem::Syntax(error.cause).at(error.position))?;
@@ -42,7 +42,7 @@ pub(super) fn parse(text: &str, directory: Option<&Path>) -> Result<KeysFile, Ke
     }
 
     let mut parser = KeysParser {
-        directory,
+        includes: Includes::new(directory),
         tags,
         file: KeysFile::default(),
         bytes: 0,
@@ -193,7 +193,7 @@ impl KeysParser<'_> {
         if !name.starts_with('/') && self.file.api != Some(Api::V3) {
             return Err(KeysProblem::RelativePrefix(name));
         }
-        if !entry.node.is_map() {
+        if !self.has_keys(entry.node) {
             return Err(KeysProblem::NotMapping(name));
         }
 
@@ -237,7 +237,51 @@ impl KeysParser<'_> {
         Ok(())
     }
 
+    /// Returns whether a node stands for keys rather than for a value.
+    fn has_keys(&self, node: &Node) -> bool {
+        node.is_map() || self.find_tag(node) == Some("!dir")
+    }
+
+    /// Adds one key below `path` for each file in the directory that `node` names.
+    fn add_directory(&mut self, path: &str, node: &Node) -> Result<(), KeysProblem> {
+        let position = node.position;
+        let directory = node.scalar().filter(|name| !name.is_empty());
+        let directory = directory.ok_or(KeysProblem::NoPath("!dir"))?;
+        let names = self
+            .includes
+            .list(directory, self.file.api.unwrap_or_default());
+        let names =
+            names.map_err(|error| KeysProblem::IncludeDirectory(quoted(directory), error))?;
+
+        for name in names {
+            let included = format!("{}/{name}", directory.trim_end_matches('/'));
+            let value = self.includes.read(&included);
+            let value = value
+                .map_err(|error| KeysProblem::IncludeDirectory(format!("{included:?}"), error))?;
+            if is_leftover(&name) {
+                let text = format!(
+                    "!dir includes {included:?}, which looks like a backup or temporary file; remove it"
+                );
+                self.file.warnings.push((position.line, text));
+            }
+
+            let key = format!("{path}/{name}");
+            self.file
+                .sources
+                .insert(key.clone(), ValueSource::Included(included));
+            self.add_key(key, Located { value, position })?;
+        }
+        Ok(())
+    }
+
+    /// Adds the keys of a mapping or of a `!dir`.
     fn add_mapping(&mut self, path: &str, mapping: &Node) -> Result<(), KeysFileError> {
+        if !mapping.is_map() {
+            return self
+                .add_directory(path, mapping)
+                .map_err(|problem| problem.at(mapping.position));
+        }
+
         for NamedNode {
             name,
             position,
@@ -248,7 +292,7 @@ impl KeysParser<'_> {
             if !is_valid_key(&key) {
                 return Err(KeysProblem::InvalidKey(key).at(position));
             }
-            if node.is_map() {
+            if self.has_keys(node) {
                 self.add_mapping(&key, node)?;
                 continue;
             }
@@ -295,9 +339,12 @@ impl KeysParser<'_> {
 
     fn read_scalar(&self, key: &str, node: &Node) -> Result<Vec<u8>, KeysProblem> {
         match (self.find_tag(node), &node.value) {
-            (Some("!file"), Value::Scalar { text, .. }) => read_included(self.directory, text)
+            (Some("!file"), Value::Scalar { text, .. }) => self
+                .includes
+                .read(text)
                 .map_err(|error| KeysProblem::Include(quoted(text), error)),
-            (Some("!file"), _) => Err(KeysProblem::NoPath),
+            (Some("!file"), _) => Err(KeysProblem::NoPath("!file")),
+            (Some("!dir"), _) => Err(KeysProblem::DirectoryInList(key.to_owned())),
             (Some(_), _) => Err(KeysProblem::UnknownTag(key.to_owned())),
             (None, Value::Scalar { text, .. }) => Ok(text.clone().into_bytes()),
             (None, Value::Bytes(bytes)) => Ok(bytes.clone()),

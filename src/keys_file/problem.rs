@@ -70,14 +70,18 @@ pub(super) enum KeysProblem {
         "{0} has a null; write \"\" for an empty value, put null or a text that begins with # or & in quotes, or remove it"
     )]
     Null(String),
-    #[error("{0} has a tag other than !file; put a value that begins with ! in quotes")]
+    #[error("{0} has a tag other than !file and !dir; put a value that begins with ! in quotes")]
     UnknownTag(String),
     #[error("the value of {0} does not match its tag")]
     TagMismatch(String),
     #[error("{0} is a list, and JSON cannot hold bytes that are not UTF-8")]
     BinaryInList(String),
-    #[error("!file needs a path")]
-    NoPath,
+    #[error("{0} needs a path")]
+    NoPath(&'static str),
+    #[error("{0} is a list, which cannot hold a !dir")]
+    DirectoryInList(String),
+    #[error("!dir {0}: {1}")]
+    IncludeDirectory(String, IncludeError),
     #[error("!file {0}: {1}")]
     Include(String, IncludeError),
     #[error("more than the limit of {APPLY_KEYS_MAX} keys; split the file by prefix")]

@@ -12,6 +12,7 @@ use crate::fleet::report::inputs::{
     RENDERING_HOOKS_PATH, RenderingHook, UNCHECKED_HOOKS_PATH, UncheckedHook,
 };
 use crate::fleet::report::{TEMPLATES_PATH, TemplateUse};
+use crate::fleet::rollout::order::{Clearance, OrderQuery};
 use crate::fleet::rollout::{
     self, Cause, ChangeProgress, DrainCommand, Group, HostDrains, HostStep, OperatorCommand,
     Overview, OwnName, OwnRecords, ProgressQuery, QueueStatus, RebootQueueing, Response,
@@ -403,6 +404,15 @@ impl Client {
         let (group, request) = (group.clone(), request.clone());
         let step = HostStep { group, request };
         self.send_as_host(&Request::json(Method::POST, "/v2/self/rollout", &step))
+            .await
+    }
+
+    /// Asks whether `after` lets a hook of this host begin. Members before 0.5.0 refuse this.
+    pub(crate) async fn fetch_clearance(
+        &self,
+        query: &OrderQuery,
+    ) -> Result<Clearance, RecordError> {
+        self.send_as_host(&Request::json(Method::POST, "/v2/self/order", query))
             .await
     }
 

@@ -3,7 +3,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::history::ByteString;
-pub(crate) use super::hook_source::{HookSource, RejectedHook, Rejection, SOURCE_NAME};
+pub(crate) use super::hook_source::{
+    HookSource, RejectedHook, Rejection, SOURCE_NAME, to_hook_name,
+};
+use super::rollout::order::OrderedHook;
 use crate::api::Api;
 
 /// The HTTP endpoint from which a host fetches the keys that define its hooks ([`HookKeys`]).
@@ -85,6 +88,10 @@ pub(crate) struct HookGroup {
     pub(crate) is_open_to_guests: bool,
     /// The worker roles that may write below the prefix. Empty unless the caller is root.
     pub(crate) worker_roles: Vec<String>,
+    /// The state hooks of the whole fleet, which a hook's `after` can name. Members before 0.5.0
+    /// send none.
+    #[serde(default)]
+    pub(crate) fleet_hooks: Vec<OrderedHook>,
 }
 
 /// A host that loads hooks from the key prefix of a [`HookGroup`].
@@ -225,15 +232,6 @@ pub(crate) fn is_hook_key(api: Api, prefix: &str, key: &str) -> bool {
         let is_hidden = api == Api::V2 && rest.contains("/_");
         rest.starts_with('/') && !is_hidden
     })
-}
-
-/// Returns the name of the hook stored at `key`: the last path segment, without a YAML extension.
-pub(crate) fn to_hook_name(key: &str) -> &str {
-    let file = key.rsplit_once('/').map_or(key, |(_, file)| file);
-
-    file.strip_suffix(".yaml")
-        .or_else(|| file.strip_suffix(".yml"))
-        .unwrap_or(file)
 }
 
 /// Keeps only the line number of a parse error, because the rest of the message may quote secret parts of the hook.

@@ -63,3 +63,12 @@ impl RejectedHook {
         format!("{verdict}: {}", self.reason)
     }
 }
+
+/// Returns the name of the hook stored at `key`: the last path segment, without a YAML extension.
+pub(crate) fn to_hook_name(key: &str) -> &str {
+    let file = key.rsplit_once('/').map_or(key, |(_, file)| file);
+
+    file.strip_suffix(".yaml")
+        .or_else(|| file.strip_suffix(".yml"))
+        .unwrap_or(file)
+}

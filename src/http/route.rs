@@ -309,7 +309,8 @@ impl Route<'_> {
     /// Returns whether the commands of a request need its author. Writes of keys find theirs only if they are tracked.
     pub(super) fn needs_author(self, method: &Method) -> bool {
         if let Self::Records(route) = self {
-            return !method.is_safe() && route != RecordRoute::OwnStep;
+            return !method.is_safe()
+                && !matches!(route, RecordRoute::OwnStep | RecordRoute::OwnOrder);
         }
         matches!(self, Self::History(_)) || self.need(method) == Some(Need::ChangeCluster)
     }

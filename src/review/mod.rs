@@ -1,6 +1,7 @@
 //! Checks a change before it is written. `etcdctl diff` and `apply` print the findings.
 //!
 //! - `definitions` checks the hooks that are stored in keys.
+//! - `order` checks their `after`.
 //! - `hooks` finds the hooks with templates that the change affects.
 //! - `keys` reads their keys, as they would be after the change.
 //! - `templates` compiles and renders their templates.
@@ -15,6 +16,7 @@ mod definitions;
 mod finding;
 mod hooks;
 mod keys;
+mod order;
 mod reads;
 mod rights;
 mod templates;
@@ -85,6 +87,7 @@ pub(crate) async fn review<'a>(
 ) -> Result<Review<'a>, RecordError> {
     let mut checker = Checker::new(client, proposal);
     let changed = checker.check_definitions();
+    checker.check_order(&changed);
     let mut hooks = checker.list_affected_hooks(&changed).await?;
 
     for hook in &mut hooks {

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Service;
 use super::observations::list_hook_keys;
+use super::order::list_ordered_hooks;
 use super::rollout_rights::{identify_sender, may_follow, may_use_key};
 use crate::access::ranges::Permission;
 use crate::access::{GUEST, Need, Principal};
@@ -34,6 +35,7 @@ impl Service {
             rights = None;
         }
 
+        let mut fleet_hooks = BTreeMap::new();
         let mut groups = Vec::new();
         for ((api, prefix), hosts) in group_hosts(&store, reports, rights) {
             if !may_follow(&store, caller, api, &prefix) {
@@ -41,7 +43,11 @@ impl Service {
             }
 
             let may_write = |role: &str| rules.may_write_within(store.grants(), role, api, &prefix);
+            let hooks = fleet_hooks
+                .entry(api)
+                .or_insert_with(|| list_ordered_hooks(&store, caller, reports, api));
             groups.push(HookGroup {
+                fleet_hooks: hooks.iter().cloned().collect(),
                 trusts_caller: store.can_prove(caller),
                 // Check the guest role only for v2, because an anonymous v3 caller has no role.
                 is_open_to_guests: !rules.enabled || api == Api::V2 && may_write(GUEST),

@@ -45,6 +45,7 @@ mod kv;
 mod last_use;
 pub(crate) mod names;
 mod observations;
+mod order;
 mod outcomes;
 mod output;
 pub(crate) mod passwords;

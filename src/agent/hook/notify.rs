@@ -119,6 +119,13 @@ impl Notify {
         result
     }
 
+    /// Calls `visit` with the name and the status of each hook.
+    pub(super) fn inspect(&self, mut visit: impl FnMut(&str, &HookStatus)) {
+        for (name, status) in self.hooks.borrow().iter() {
+            visit(name, status);
+        }
+    }
+
     pub(super) fn count_hooks(&self) -> usize {
         self.hooks.borrow().len()
     }

@@ -157,7 +157,8 @@ impl FollowerFacts {
 /// Truncates and sanitizes the error messages in a hook's progress report.
 pub(super) fn bound_progress(progress: &mut HookProgress) {
     let reason = progress.failure.as_mut().map(|failure| &mut failure.reason);
-    for text in progress.inability.iter_mut().chain(reason) {
+    let wait = progress.order.wait.as_mut().map(|wait| &mut wait.reason);
+    for text in progress.inability.iter_mut().chain(reason).chain(wait) {
         clean(text, NAME_BYTES_MAX);
     }
 }

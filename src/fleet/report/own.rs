@@ -11,6 +11,7 @@ use super::table::SILENCE;
 use super::{
     Items, Level, Notices, Push, REFUSED_MAX, RefusedHost, Report, Role, UNKNOWN, digest, to_json,
 };
+use crate::fleet::rollout::order::HookOrder;
 use crate::fleet::rollout::progress::HookProgress;
 
 /// How long a newly started daemon sets `is_starting` in its report, to show that the report could
@@ -232,6 +233,10 @@ pub(crate) fn summarize(mut items: Items) -> Vec<u8> {
         item.progress = item.progress.take().map(|progress| HookProgress {
             scope: progress.scope,
             has_rollout: progress.has_rollout,
+            order: HookOrder {
+                wait: None,
+                ..progress.order
+            },
             ..HookProgress::default()
         });
 

@@ -17,6 +17,7 @@
 //! - `change`: the requests that modify the records.
 //! - `overview`: the records as the API shows them.
 //! - `progress`: a host's report about a state hook.
+//! - `order`: the order among hooks that `after` defines.
 //! - `outcome`: the result of a key change.
 //! - `restart`: the request to run a hook's command without a change.
 //! - `change_queue`: the open key changes that a guarded change waits for.
@@ -33,6 +34,7 @@ mod change_queue;
 pub(crate) mod coordinator;
 mod instances;
 pub(crate) mod legacy;
+pub(crate) mod order;
 mod outcome;
 mod overview;
 pub(crate) mod progress;

@@ -5,6 +5,7 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
+use super::order::HookOrder;
 use crate::api::Api;
 
 /// The name that stands for all hooks that did not fit into a host's report.
@@ -51,6 +52,8 @@ pub(crate) struct HookProgress {
     /// Whether the hook file or a local template has changed since the hook last succeeded.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_edited: bool,
+    #[serde(skip_serializing_if = "HookOrder::is_default")]
+    pub(crate) order: HookOrder,
 }
 
 /// A hook's consecutive failed attempts to apply its keys.

@@ -55,6 +55,8 @@ pub(crate) enum RecordRoute<'a> {
     Own,
     OwnName,
     OwnStep,
+    /// The place of a hook of the caller's host in the order of `after`.
+    OwnOrder,
     OwnDrain,
 }
 
@@ -97,6 +99,7 @@ impl<'a> RecordRoute<'a> {
             ["self"] => Self::Own,
             ["self", "name"] => Self::OwnName,
             ["self", "rollout"] => Self::OwnStep,
+            ["self", "order"] => Self::OwnOrder,
             ["self", "drain"] => Self::OwnDrain,
             _ => return None,
         })
@@ -106,7 +109,7 @@ impl<'a> RecordRoute<'a> {
     pub(crate) fn is_own(self) -> bool {
         matches!(
             self,
-            Self::Own | Self::OwnName | Self::OwnStep | Self::OwnDrain
+            Self::Own | Self::OwnName | Self::OwnStep | Self::OwnOrder | Self::OwnDrain
         )
     }
 
@@ -127,6 +130,7 @@ impl<'a> RecordRoute<'a> {
             | Self::Unpause
             | Self::Restart
             | Self::OwnStep
+            | Self::OwnOrder
             | Self::OwnDrain => None,
         }
     }
@@ -144,6 +148,7 @@ impl<'a> RecordRoute<'a> {
             | Self::Pause
             | Self::Unpause
             | Self::Restart
+            | Self::OwnOrder
             | Self::OwnStep => (method == Method::POST, "POST, OPTIONS"),
             Self::Drain(_) => (
                 matches!(*method, Method::GET | Method::PUT),
@@ -168,8 +173,11 @@ pub(crate) async fn handle(
         Err(Failure::Service(RecordError::Denied)) => Denied::Credentials,
         Err(Failure::Service(error)) => return reply::refused_record(&error),
     };
-    // Each announcer and lock of a host without a daemon asks once.
-    if !matches!(route, RecordRoute::Own | RecordRoute::OwnName) {
+    // Each announcer, hook and lock of a host without a daemon asks once.
+    if !matches!(
+        route,
+        RecordRoute::Own | RecordRoute::OwnName | RecordRoute::OwnOrder
+    ) {
         denied.log(source, request);
     }
     reply::denied_message(&denied)
@@ -244,6 +252,12 @@ async fn respond(
                 instance: own_host::read_instance(request.headers()),
             };
             service.take_step(caller, reports, host, step).await?
+        }
+        RecordRoute::OwnOrder => {
+            let query = parse(request).await?;
+            let host = own_host(request)?;
+            let clearance = service.read_clearance(caller, reports, host, query).await?;
+            return Ok(reply::json(encode(&clearance)));
         }
         RecordRoute::OwnDrain => {
             let command = parse(request).await?;

@@ -187,6 +187,7 @@ pub(in crate::agent::hook) fn to_progress(plan: &StatePlan) -> HookProgress {
             recursive: plan.subject.recursive,
         },
         has_rollout: plan.at_once.is_some(),
+        order: plan.to_order(),
         ..HookProgress::default()
     }
 }
@@ -474,6 +475,7 @@ impl Run {
         } else if self.seen.version == 0 {
             self.schedule.mark_unknown(Instant::now());
         } else {
+            self.notify.update(name, |status| status.is_behind = true);
             self.schedule.mark_changed(Instant::now());
         }
 

@@ -21,6 +21,7 @@ use crate::agent::hook::subject::Subject;
 use crate::agent::hook::v3::Warnings;
 use crate::agent::rollout::evidence::UntriedSteps;
 use crate::client::Client;
+use crate::fleet::rollout::order::HookOrder;
 
 impl StatePlan {
     /// Returns the keys to watch. If the hook is defined in a key, that key is included, unless
@@ -115,6 +116,17 @@ impl StatePlan {
         self.rolls_back |= previous.rolls_back;
         self.stops &= !previous.rolls_back;
         self.previous = Some(Arc::new(previous));
+    }
+
+    /// Returns the settings of this version and the previous one that determine the order of hooks.
+    pub(super) fn to_order(&self) -> HookOrder {
+        let previous = self.previous.iter();
+        HookOrder {
+            after: self.hook.after.clone(),
+            was_after: previous.flat_map(|plan| plan.hook.after.clone()).collect(),
+            prunes: self.hook.prunes,
+            ..HookOrder::default()
+        }
     }
 
     /// Returns whether an edited hook must now restart to use its new rollout and rollback

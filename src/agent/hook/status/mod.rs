@@ -47,6 +47,9 @@ pub(crate) struct HookStatus {
     /// Whether the definition in the `source` key has changed since the hook started. An outdated hook applies no changes.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_outdated: bool,
+    /// Whether a key of a state hook has changed since the rest of this status was updated.
+    #[serde(skip)]
+    pub(crate) is_behind: bool,
     /// The reason why the new definition in the `source` key cannot replace the running hook.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) source_obstacle: Option<String>,

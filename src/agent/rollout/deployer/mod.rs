@@ -203,6 +203,11 @@ impl Deployer {
         self.follow_restart(owed.as_ref());
     }
 
+    /// Sets whether the next change must wait for another hook.
+    pub(crate) fn defer(&mut self, is_deferred: bool) {
+        self.machine.defer(is_deferred);
+    }
+
     /// Handles an operator's request to retry now.
     pub(crate) fn retry(&mut self) {
         self.machine.retry();

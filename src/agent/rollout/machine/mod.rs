@@ -138,6 +138,8 @@ pub(crate) struct Machine {
     passed: Option<View>,
     /// Whether the operator has asked to retry a failed change.
     is_retry_ordered: bool,
+    /// Whether the next change must wait for another hook.
+    is_deferred: bool,
     /// The reason why the last change could not begin. It is cleared by the next request for a turn.
     inability: Option<String>,
     facts: HookFacts,
@@ -227,6 +229,7 @@ impl Machine {
             before: None,
             passed: None,
             is_retry_ordered: false,
+            is_deferred: false,
             inability: None,
             facts: HookFacts::default(),
             confirmed: 0,
@@ -295,6 +298,11 @@ impl Machine {
             is_new: false,
             can_roll_back: false,
         });
+    }
+
+    /// Sets whether the next change must wait for another hook. Reports and rollbacks continue.
+    pub(crate) fn defer(&mut self, is_deferred: bool) {
+        self.is_deferred = is_deferred;
     }
 
     /// Handles an operator's request to retry now, by resetting the backoff.
@@ -428,7 +436,7 @@ impl Machine {
             return self.decide(now, wake);
         }
 
-        if !self.applying.is_due(now, wake) {
+        if self.is_deferred && self.can_defer() || !self.applying.is_due(now, wake) {
             return None;
         }
         if self.options.at_once.is_some() {

@@ -29,6 +29,18 @@ impl Machine {
         *repeat_at == time && self.is_current() && is_reported && is_saved
     }
 
+    /// Returns whether the next change can wait for another hook. An unfinished change cannot if it
+    /// was interrupted, or if it holds a turn that the other hook would need.
+    pub(crate) fn can_defer(&self) -> bool {
+        match self.progress {
+            Progress::Settled | Progress::Undone { .. } => true,
+            Progress::Failed { .. } => {
+                self.options.at_once.is_none() || self.may_retry_first_apply()
+            }
+            Progress::Changing(_) => false,
+        }
+    }
+
     /// Returns the reason why the host cannot begin a change.
     pub(crate) fn find_inability(&self) -> Option<&String> {
         self.save_error.as_ref().or(self.inability.as_ref())

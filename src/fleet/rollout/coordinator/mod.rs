@@ -39,7 +39,7 @@ mod watch;
 
 use std::time::Duration;
 
-pub(crate) use self::changes::{FleetHooks, list_halt_suspects};
+pub(crate) use self::changes::{FleetHooks, OrderRequest, list_halt_suspects};
 pub(crate) use self::followers::FOLLOWER_GRACE;
 pub(crate) use self::history::{ChangeHistory, KeyChange, UndoObjection, ValueChange};
 pub(crate) use self::hook_reports::{HookReports, ReportedHook, ReportedHooks};

@@ -6,6 +6,7 @@ mod halts;
 mod health;
 pub(crate) mod key_log;
 mod minimum;
+mod order;
 mod outcomes;
 mod queue;
 mod repetition;

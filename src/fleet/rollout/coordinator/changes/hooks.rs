@@ -209,6 +209,11 @@ impl<'a> KnownHook<'a> {
     /// Returns the hook's progress in applying a key change. `since` is the store index just before
     /// that change.
     pub(crate) fn rate(&self, since: u64) -> HookResult {
+        self.add_order(self.rate_files(since), since)
+    }
+
+    /// Returns the same progress as [`Self::rate`], but ignores removals that the hook has deferred.
+    pub(super) fn rate_files(&self, since: u64) -> HookResult {
         let state = self.fleet.state;
         if state.has_drain(self.host, Cause::Operator) {
             return self.at(HookStage::Drained);
@@ -516,7 +521,7 @@ impl<'a> KnownHook<'a> {
             && !self.fleet.state.has_drain(self.host, Cause::Reboot)
     }
 
-    fn is_silent(&self) -> bool {
+    pub(super) fn is_silent(&self) -> bool {
         let report = self.fleet.reports.hosts.get(self.host);
         // Prefer the report. The record also counts the time in which the cluster could not listen.
         report.map_or_else(
@@ -525,7 +530,7 @@ impl<'a> KnownHook<'a> {
         )
     }
 
-    fn at(&self, stage: HookStage) -> HookResult {
+    pub(super) fn at(&self, stage: HookStage) -> HookResult {
         HookResult {
             host: self.host.to_owned(),
             group: self.group.clone(),

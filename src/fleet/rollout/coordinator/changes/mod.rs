@@ -11,11 +11,13 @@
 //! - `suspects` lists the possible causes of a failure.
 //! - `verdict` decides the outcome.
 //! - `open` lists the changes that a guarded change must wait for.
+//! - `order` decides which hooks of a change wait for each other.
 
 mod baseline;
 mod hooks;
 mod intake;
 mod open;
+mod order;
 mod results;
 mod sources;
 mod suspects;
@@ -25,6 +27,7 @@ mod verdict;
 
 pub(crate) use self::hooks::FleetHooks;
 pub(super) use self::intake::take_new_changes;
+pub(crate) use self::order::OrderRequest;
 pub(crate) use self::suspects::list_halt_suspects;
 use self::verdict::Judge;
 use super::observations::Evidence;

@@ -7,6 +7,7 @@ mod drift;
 mod edited_verify;
 mod facts;
 mod idle;
+mod order;
 mod progress;
 mod repair;
 mod show;
@@ -22,6 +23,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 use self::cause::CauseContext;
+use self::order::OrderContext;
 use self::turn::TurnContext;
 use super::apply::{ApplyError, Attempt};
 use crate::agent::hook::notify::Notify;
@@ -53,6 +55,7 @@ pub(crate) struct Guard {
     registration: Option<Registration>,
     turn: TurnContext,
     cause: CauseContext,
+    order: OrderContext,
     targets: watch::Receiver<Option<Prepared>>,
     /// Tells the render loop to reread the hook file and keys when the cluster asks for that. The
     /// value is the ID of the cluster's latest request.
@@ -100,6 +103,7 @@ impl Guard {
             is_rolling_back,
             turn: TurnContext::new(&attempt.plan),
             cause: CauseContext::new(),
+            order: OrderContext::default(),
             targets,
             probe,
             attempt,
@@ -129,6 +133,7 @@ impl Guard {
 
         loop {
             Box::pin(self.catch_up(&mut targets)).await;
+            Box::pin(self.keep_order()).await;
             let facts = self.gather_facts(&feed.borrow_and_update(), *stage.borrow_and_update());
             let task = self.deployer.next(&facts, Instant::now());
             self.is_rolling_back.set(self.deployer.is_rolling_back());
@@ -197,7 +202,7 @@ impl Guard {
     }
 
     /// Saves the last good files and publishes the status. Returns the end of the wait, which is
-    /// before `until` if the save must be repeated.
+    /// before `until` if the save or the query about the order must be repeated.
     async fn prepare_wait(&mut self, mut until: Option<Instant>) -> Option<Instant> {
         if let Err(error) = self.attempt.save_good_files().await {
             self.update(|status| status.fail(error.summary(), status::now()));
@@ -205,7 +210,7 @@ impl Guard {
         }
 
         self.show(true);
-        until
+        until.into_iter().chain(self.find_order_poll()).min()
     }
 
     /// Saves the settings that have passed, if they have changed and `task` does not save them anyway.

@@ -27,7 +27,7 @@ impl Guard {
 
     /// Returns the index of the keys that the hook last applied, according to its state file.
     /// Returns `None` unless that index is known to be valid in the current cluster.
-    fn find_saved_index(&self) -> Option<u64> {
+    pub(super) fn find_saved_index(&self) -> Option<u64> {
         let record = &self.attempt.record;
         let is_same_cluster = record.cluster == self.attempt.client.cluster_id();
         // After a restore from backup, the saved index can be ahead of the current keys.

@@ -69,6 +69,7 @@ impl Guard {
         });
 
         self.show_progress();
+        self.show_order();
         if self.deployer.machine().status() == Status::UpToDate {
             self.confirm_applied();
         }

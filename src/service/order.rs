@@ -1,0 +1,125 @@
+//! Tells a hook whether the setting `after` lets it begin a change.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use tokio::sync::Semaphore;
+
+use super::observations::observe_hooks;
+use super::record_error::RecordError;
+use super::rollout_rights::{identify_sender, may_follow};
+use super::{Refused, Service};
+use crate::access::Principal;
+use crate::api::Api;
+use crate::fleet::rollout::coordinator::{FleetHooks, OrderRequest, Queue};
+use crate::fleet::rollout::order::{Clearance, OrderQuery, OrderedHook};
+use crate::membership::reports::Reports;
+use crate::store::Store;
+
+/// The slots for concurrent decisions, each of which reads all reports.
+static DECISIONS: Semaphore = Semaphore::const_new(2);
+
+impl Service {
+    /// Decides the `query` of a hook on `host`. The read is linearizable if the hook has a place in
+    /// an order.
+    pub(crate) async fn read_clearance(
+        &self,
+        caller: &Principal,
+        reports: &Arc<Reports>,
+        host: String,
+        query: OrderQuery,
+    ) -> Result<Clearance, RecordError> {
+        if !is_ordered(reports, &query) {
+            return Ok(Clearance::default());
+        }
+
+        let store = self.read_latest().await?;
+        let mut keys = query.scope.keys.iter();
+        let may_ask = keys.all(|key| may_follow(&store, caller, query.scope.api, key));
+        if !may_ask || query.scope.keys.is_empty() {
+            return Err(RecordError::Denied);
+        }
+
+        let permit = DECISIONS.acquire().await;
+        let reports = Arc::clone(reports);
+        let deciding = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            decide(&store, &reports, &host, &query)
+        });
+        deciding.await.map_err(|_| Refused::Stopping)?
+    }
+}
+
+/// Lists the distinct state hooks of the trusted hosts, with their keys in the keyspace `api`.
+pub(super) fn list_ordered_hooks(
+    store: &Store,
+    caller: &Principal,
+    reports: &Reports,
+    api: Api,
+) -> BTreeSet<OrderedHook> {
+    let mut hooks = BTreeSet::new();
+
+    for report in observe_hooks(store, reports).hosts.values() {
+        let has_api = report
+            .source
+            .as_ref()
+            .is_some_and(|source| source.api == api);
+        for (group, hook) in report.hooks.iter().filter(|(_, hook)| hook.is_trusted) {
+            let key = report.hook_keys.get(&group.hook);
+            hooks.insert(OrderedHook {
+                name: group.hook.clone(),
+                key: key
+                    .filter(|key| has_api && may_follow(store, caller, api, key))
+                    .cloned(),
+                // A silent host may have missed an edit of `after`.
+                after: if report.is_silent {
+                    Vec::new()
+                } else {
+                    hook.progress.order.after.clone()
+                },
+            });
+        }
+    }
+    hooks
+}
+
+/// Returns whether the hook may have to wait. Most hooks need only this test.
+fn is_ordered(reports: &Reports, query: &OrderQuery) -> bool {
+    query.order.has_predecessors()
+        || query.has_removals
+        || reports.list_heard().iter().any(|heard| {
+            let hooks = heard.report.items.hooks.iter();
+            hooks
+                .filter_map(|item| item.progress.as_ref())
+                .any(|progress| progress.order.names(&query.hook))
+        })
+}
+
+fn decide(
+    store: &Store,
+    reports: &Reports,
+    host: &str,
+    query: &OrderQuery,
+) -> Result<Clearance, RecordError> {
+    let table = store.records().table().ok_or(RecordError::NoCoordinator)?;
+    let hook_reports = observe_hooks(store, reports);
+    let list_announced = |directory: &str| store.list_announced(directory);
+    let turns = Queue::new(table.state(), &list_announced);
+
+    let is_awaited_follower = reports.list_heard().iter().any(|heard| {
+        let services = heard.report.items.services.iter();
+        let mut awaited = services.filter_map(|item| item.announcer.as_ref()?.waits_for.as_ref());
+        awaited.any(|follower| follower.host == host && follower.hook == query.hook)
+            && !heard.is_silent()
+            && identify_sender(store, heard).is_some()
+    });
+
+    let request = OrderRequest {
+        fleet: FleetHooks::new(table.state(), &hook_reports),
+        history: store,
+        host,
+        query,
+        is_awaited_follower,
+    };
+    Ok(request.decide(&turns))
+}

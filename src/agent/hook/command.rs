@@ -24,6 +24,7 @@ use super::environment::Variables;
 use super::open_files::with_original_limit;
 use super::shutdown::{KILL_AFTER, Stage};
 use super::tail::OutputTail;
+use super::unconfined;
 use super::user::User;
 use crate::agent::inherit::use_own_api;
 
@@ -79,6 +80,8 @@ pub(super) struct Input {
     pub(super) stdin: Option<Bytes>,
     /// The buffer that captures the end of the command's output, for failure reports.
     pub(super) tail: Option<OutputTail>,
+    /// The transient systemd unit in which the command runs. It needs `tail`, and has no stdin.
+    pub(super) unit: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -264,10 +267,14 @@ async fn wait(
 }
 
 fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
-    let words = match &spec.user {
+    let mut words = match &spec.user {
         Some(user) => user.wrap_command(&spec.words),
         None => spec.words.clone(),
     };
+    if let Some(unit) = &input.unit {
+        words = unconfined::wrap_command(unit, &words);
+    }
+
     let mut words = words.into_iter();
     let mut command = Command::new(words.next().unwrap_or_default());
 

@@ -54,6 +54,7 @@ mod source;
 pub(crate) mod status;
 mod tail;
 mod task;
+mod unconfined;
 mod user;
 mod watch;
 

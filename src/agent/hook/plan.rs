@@ -98,7 +98,7 @@ impl HookPlan {
 
         if hook.is_by_state() {
             let state = state.join(format!("{name}.rendered"));
-            let plan = StatePlan::new(name, hook, spec, directory, state);
+            let plan = StatePlan::before_prepare(name, hook, spec, directory, state);
             return plan.map(Box::new).map(Self::State).map_err(failed);
         }
 
@@ -108,6 +108,12 @@ impl HookPlan {
 
     pub(crate) fn for_run(&self, directory: &Path, state: &Path) -> Self {
         let mut plan = self.clone();
+        if let Self::State(present) = &mut plan
+            && present.lacks_owner
+            && let Ok(complete) = present.with_owners()
+        {
+            **present = complete;
+        }
 
         // If the hook is defined in a key, inherit `rollout` and `on-failure: rollback` from its
         // last working definition. An edit that removes these settings is thus still applied in

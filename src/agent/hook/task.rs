@@ -63,7 +63,10 @@ impl HookTask {
             self.notify
                 .update(&self.name, |status| status.has_lock = false);
 
-            let may_restart = self.is_from_key && *self.stage.borrow() == Stage::Running;
+            // A hook also exits once its `prepare` has created a missing owner.
+            let lacked_owner = matches!(&self.plan, HookPlan::State(plan) if plan.lacks_owner);
+            let may_restart =
+                (self.is_from_key || lacked_owner) && *self.stage.borrow() == Stage::Running;
             match ended {
                 // The hook exited because its rollout or rollback settings were edited, and this
                 // loop will restart it. Wake the task that unregisters this host from obsolete

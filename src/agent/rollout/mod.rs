@@ -3,6 +3,7 @@
 pub(crate) mod deployer;
 pub(crate) mod evidence;
 mod machine;
+pub(crate) mod preparation;
 mod status;
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@
 
 use super::digest::digest;
 use super::plan::StatePlan;
-use super::storage::record::NO_VERIFY;
+use super::storage::record::{NO_VERIFY, RenderRecord};
 use crate::agent::rollout::evidence::Definition;
 
 impl StatePlan {
@@ -47,6 +47,8 @@ impl StatePlan {
             );
         parts.extend(settings.map(String::into_bytes));
 
+        parts.extend(self.digest_prepare().map(String::into_bytes));
+
         let turn = &self.hook.turn;
         if let Some(limit) = turn.verify_timeout {
             parts.push(format!("verify-timeout={}", limit.as_millis()).into_bytes());
@@ -85,6 +87,18 @@ impl StatePlan {
         parts.extend(variables.map(|(name, value)| format!("{name}={value}")));
         parts.extend(self.spec.user.iter().map(|user| user.name.clone()));
         digest(parts.iter().map(String::as_bytes))
+    }
+
+    /// Returns the digest of the text of `prepare`, if the hook has one.
+    pub(super) fn digest_prepare(&self) -> Option<String> {
+        let words = self.hook.prepare.as_ref()?;
+        Some(digest(words.iter().map(String::as_bytes)))
+    }
+
+    /// Returns whether no file may be written before the step `prepare` of a trial.
+    pub(super) fn must_prepare(&self, record: &RenderRecord) -> bool {
+        let command = self.digest_prepare();
+        self.lacks_owner || command.is_some_and(|command| !record.preparation.has_passed(&command))
     }
 
     /// Returns a digest that covers the `verify` command, its environment and its user.

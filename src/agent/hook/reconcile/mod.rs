@@ -27,6 +27,7 @@ pub(super) mod keys;
 mod link;
 mod loading;
 mod output;
+mod owners;
 mod plan;
 mod plan_warnings;
 pub(super) mod rendering;

@@ -56,6 +56,8 @@ pub(crate) struct StatePlan {
     /// Such a hook starts on all hosts at the same time. If it sets `rollout`, even its first run
     /// must therefore wait for a turn.
     pub(in crate::agent::hook) is_from_change: bool,
+    /// Whether the plan leaves out the owners of its paths, because `prepare` has yet to create one.
+    pub(in crate::agent::hook) lacks_owner: bool,
     /// The watched keys other than `subject`, sorted.
     pub(super) more_keys: Vec<String>,
     pub(super) wait: Wait,
@@ -137,6 +139,7 @@ impl StatePlan {
             rollout_subject: hook.subject(),
             previous: None,
             is_from_change: false,
+            lacks_owner: false,
             more_keys: hook.more_keys.clone(),
             host: HostVariable::default(),
             order_verdicts: Arc::default(),

@@ -188,6 +188,10 @@ impl StatePlan {
     /// Returns which steps (checks or command) must run to test a new or edited hook definition,
     /// even if the rendered files are already up to date.
     pub(super) fn find_untried_steps(&self, record: &RenderRecord) -> UntriedSteps {
+        // Only the command makes the service use what `prepare` has installed.
+        if self.must_prepare(record) {
+            return UntriedSteps::Command;
+        }
         if !self.is_untried(record) {
             return UntriedSteps::None;
         }

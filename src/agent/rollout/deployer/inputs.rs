@@ -17,8 +17,8 @@ pub(crate) struct Settings {
     /// Whether the hook takes turns, and lists at least one service in `services`.
     pub(crate) names_services: bool,
     pub(crate) healthy_for: Option<Duration>,
-    /// Whether even a first run needs a turn, because the hook has run with another key, or is
-    /// starting on all hosts together.
+    /// Whether even a first run needs a turn, because the hook has run with another key, is
+    /// starting on all hosts together, or has a `prepare`.
     pub(crate) needs_first_turn: bool,
 }
 
@@ -28,6 +28,8 @@ pub(crate) struct HostFacts {
     /// Whether files were replaced and the command has not succeeded since.
     pub(crate) is_command_pending: bool,
     pub(crate) has_never_passed: bool,
+    /// Whether the hook has a `prepare` that has not passed on this host.
+    pub(crate) must_prepare: bool,
     /// Whether any service must be announced again after the pending change.
     pub(crate) has_services: bool,
     /// Whether a rollback runs the commands of an earlier version of the hook.

@@ -10,7 +10,7 @@ use super::{Deployer, Fault, FaultKind, HostFacts, Task};
 use crate::agent::rollout::Outcome;
 use crate::agent::rollout::evidence::UntriedSteps;
 use crate::agent::rollout::turn::Turn;
-use crate::fleet::rollout::{Request, TurnTerms};
+use crate::fleet::rollout::{Request, Response, TurnTerms, Verdict};
 
 /// The `healthy-for` period of a hook that does not set one. A host skips this default period if
 /// any host has already stayed healthy with identical files.
@@ -38,6 +38,8 @@ pub(crate) enum Step {
     NoteServices,
     /// Run `verify` once with the old files. Sets `passes`.
     ProbeBefore,
+    /// Run the hook's `prepare`, unless it has already succeeded.
+    Prepare,
     /// Write the new files beside the old ones, and run the templates' checks. Sets `untried`,
     /// `has_changes`, `was_interrupted` and `has_checked_all`.
     Stage,
@@ -134,6 +136,7 @@ impl TrialKind {
             Self::Change => &[
                 Step::NoteServices,
                 Step::ProbeBefore,
+                Step::Prepare,
                 Step::Stage,
                 Step::KeepGoodFiles,
                 Step::Check,
@@ -161,6 +164,38 @@ impl TrialKind {
             ],
             Self::Restart => &[Step::Withdraw, Step::Activate],
         }
+    }
+}
+
+impl Terms {
+    /// Takes over the cluster's response to [`Self::confirmation`]. Fails with the reason if the
+    /// host may no longer disrupt its services.
+    pub(crate) fn renew(&mut self, response: Response) -> Result<(), String> {
+        match (response.verdict, response.blocker) {
+            (Verdict::Accepted, _) => {}
+            (Verdict::Outdated, _) => return Err(String::from("the turn has ended")),
+            (Verdict::Wait(_), Some(blocker)) => return Err(blocker.reason),
+            (Verdict::Wait(obstacle), None) => return Err(obstacle.to_string()),
+        }
+
+        let granted = response
+            .queue_status
+            .and_then(|status| status.terms)
+            .unwrap_or_default();
+        let mut earlier = self.granted.replaceable.iter();
+        if let Some(key) = earlier.find(|key| !granted.replaceable.contains(key))
+            && !granted.is_overridden
+        {
+            return Err(format!(
+                "no other instance can take the traffic of /{key} any more"
+            ));
+        }
+
+        self.granted = granted;
+        if let Some(confirmation) = &mut self.confirmation {
+            confirmation.seen = response.revision;
+        }
+        Ok(())
     }
 }
 
@@ -275,6 +310,7 @@ impl Deployer {
                 !facts.is_command_pending
                     && (trial.terms.granted.is_degraded || self.has_untested_verify())
             }
+            Step::Prepare => facts.must_prepare,
             Step::KeepGoodFiles => self.settings.definition.rolls_back,
             Step::ProbeInterrupted => trial.terms.is_resumed && has_verify,
             Step::Withdraw | Step::Activate if trial.kind == TrialKind::Checks => {
@@ -312,6 +348,7 @@ impl Deployer {
             Step::ChooseFiles => self.history.has_tried_proven = trial.terms.prefers_proven,
             Step::CheckInPlace | Step::Activate => trial.has_acted = true,
             Step::NoteServices
+            | Step::Prepare
             | Step::KeepGoodFiles
             | Step::Check
             | Step::Withdraw

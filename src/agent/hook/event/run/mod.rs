@@ -276,6 +276,7 @@ impl Run {
                 variables,
                 stdin: spec.json.then(|| job.change.json.clone()),
                 tail: None,
+                unit: None,
             };
 
             self.running.spawn(async move {

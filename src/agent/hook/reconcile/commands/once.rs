@@ -176,6 +176,15 @@ async fn try_write(
         recovery: TrialRecovery::default(),
     };
 
+    if plan.must_prepare(&attempt.record) {
+        if attempt.record.has_never_passed() || plan.lacks_owner {
+            return Err(OnceError::blocked(
+                "only etcd-hooks.service runs the hook's `prepare`, and it is not running",
+            ));
+        }
+        return restore_lost_files(&mut attempt).await;
+    }
+
     // Only `etcd-hooks.service` can take turns or roll back. If the hook needs either and has run
     // before, apply no changes here, and only restore missing files.
     let needs_service = plan.at_once.is_some() || plan.rolls_back;

@@ -26,6 +26,7 @@ use crate::agent::hook::reconcile::storage::record::{RecordFile, RenderRecord};
 use crate::agent::hook::reconcile::storage::unchecked::{UncheckedFiles, install_all};
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::tail::OutputTail;
+use crate::agent::hook::user::UserError;
 use crate::agent::hook::{PrintLine, elsewhere};
 use crate::agent::rollout::turn::Loss;
 use crate::client::Client;
@@ -143,6 +144,12 @@ pub(crate) enum ApplyError {
     Check(String, Outcome),
     #[error("the check of the new files {0}; restored the old files, and ran no command")]
     HookCheck(Outcome),
+    #[error("prepare {0}; no file was replaced")]
+    PrepareCommand(Outcome),
+    #[error("{0}, although prepare has succeeded; create it there, or correct `owner`")]
+    MissingOwner(UserError),
+    #[error("prepare has created the owners of the files; starting again")]
+    NewOwner,
     /// The hook's command failed. Holds the command's name and how it ended.
     #[error("{0} {1}")]
     Command(String, Outcome),
@@ -194,6 +201,8 @@ impl ApplyError {
             Self::Check(_, outcome) | Self::HookCheck(outcome) => {
                 format!("check: {}", outcome.summary())
             }
+            Self::PrepareCommand(outcome) => format!("prepare: {}", outcome.summary()),
+            Self::MissingOwner(_) | Self::NewOwner => self.to_string(),
             Self::Command(_, outcome) => outcome.summary(),
             Self::Verify(_, outcome) => format!("verify: {}", outcome.summary()),
             Self::Interrupted => String::from("interrupted"),
@@ -208,6 +217,8 @@ impl ApplyError {
             Self::Check(..) | Self::HookCheck(_) => ("check", true),
             Self::Command(..) | Self::Interrupted => ("command", true),
             Self::Verify(..) | Self::Superseded => ("verify", true),
+            Self::PrepareCommand(_) => ("prepare", true),
+            Self::MissingOwner(_) | Self::NewOwner => ("prepare", false),
             Self::Relapse(..) => ("hold", true),
             Self::Return(_) => ("return", false),
             Self::Postponed(_) => ("withdraw", false),
@@ -233,6 +244,7 @@ impl ApplyError {
             self,
             Self::Check(_, Outcome::Stopped)
                 | Self::HookCheck(Outcome::Stopped)
+                | Self::PrepareCommand(Outcome::Stopped)
                 | Self::Command(_, Outcome::Stopped)
                 | Self::Interrupted
         )
@@ -244,12 +256,15 @@ impl ApplyError {
             Self::Check(_, outcome)
             | Self::HookCheck(outcome)
             | Self::Command(_, outcome)
+            | Self::PrepareCommand(outcome)
             | Self::Verify(_, outcome)
             | Self::Relapse(_, outcome) => outcome.code(),
             Self::Prepare(_)
             | Self::Write(_)
             | Self::Held(_)
             | Self::Record(..)
+            | Self::MissingOwner(_)
+            | Self::NewOwner
             | Self::Return(_)
             | Self::Postponed(_)
             | Self::Superseded

@@ -15,6 +15,7 @@ use crate::agent::hook::schema::directory::check_private_file;
 use crate::agent::hook::schema::file::KeySource;
 use crate::agent::rollout::Progress;
 use crate::agent::rollout::evidence::Evidence;
+use crate::agent::rollout::preparation::Preparation;
 use crate::agent::services::LocalService;
 use crate::fleet::rollout::Phase;
 use crate::host::atomic_file;
@@ -73,6 +74,8 @@ pub(crate) struct RenderRecord {
     /// The settings that have passed on this host. Older releases ignore the fields that they lack.
     #[serde(flatten)]
     pub(crate) evidence: Evidence,
+    #[serde(skip_serializing_if = "Preparation::is_empty")]
+    pub(crate) preparation: Preparation,
     /// The hook definition that last succeeded, if the hook is defined in a key. Releases older
     /// than 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -270,6 +273,7 @@ impl RecordFile {
             record = RenderRecord {
                 had_other_key: !record.has_never_passed(),
                 services: record.services,
+                preparation: record.preparation,
                 format: record.format,
                 key: String::from(key),
                 is_command_pending: record.is_command_pending,

@@ -17,7 +17,9 @@ impl Attempt {
             withholds: plan.withholds(),
             names_services: !plan.named_services().is_empty(),
             healthy_for: plan.hook.healthy_for,
-            needs_first_turn: record.had_other_key || plan.is_from_change,
+            needs_first_turn: record.had_other_key
+                || plan.is_from_change
+                || plan.must_prepare(record),
         };
         let facts = HostFacts {
             has_missing_file: plan.signature_of_files().contains(&None),
@@ -33,6 +35,7 @@ impl Attempt {
         HostFacts {
             is_command_pending: self.record.is_command_pending,
             has_never_passed: self.record.has_never_passed(),
+            must_prepare: self.plan.must_prepare(&self.record),
             has_services: !self.record.services.is_empty(),
             has_previous_version: self.plan.find_previous(&self.record).is_some(),
             ..HostFacts::default()

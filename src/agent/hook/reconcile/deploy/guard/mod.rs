@@ -8,6 +8,7 @@ mod edited_verify;
 mod facts;
 mod idle;
 mod order;
+mod prepare;
 mod progress;
 mod repair;
 mod show;

@@ -75,6 +75,7 @@ impl Guard {
             Step::ProbeBefore | Step::ProbeInterrupted => {
                 trial.findings.passes = attempt.probe_service().await
             }
+            Step::Prepare => Box::pin(self.run_prepare(trial)).await?,
             Step::Stage => work.staged = Some(self.stage(trial).await?),
             Step::KeepGoodFiles => {
                 let proven = trial.terms.proven.as_deref();
@@ -175,6 +176,10 @@ impl Guard {
             self.print(
                 "the files are in place and have passed the new hook's checks; ran no command",
             );
+        }
+
+        if let Some(command) = self.attempt.plan.digest_prepare() {
+            self.attempt.record.preparation.note_pass(command);
         }
 
         let staged = work.staged.take().expect("the files are staged first");

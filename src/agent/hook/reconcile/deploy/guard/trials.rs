@@ -55,6 +55,12 @@ impl Guard {
                 });
                 Ok(())
             }
+            Err(error @ ApplyError::NewOwner) => {
+                self.print(&error.to_string());
+                self.update(|status| status.running_since = None);
+                self.code = Some(0);
+                return;
+            }
             Err(error) if error.is_shutdown() => return self.interrupt(),
             Err(error) => Err(self.fail_change(&error).await),
         };

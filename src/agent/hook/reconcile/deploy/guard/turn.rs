@@ -108,6 +108,7 @@ impl Guard {
             },
             min_healthy: self.attempt.plan.hook.min_healthy,
             has_command: Some(!self.attempt.plan.spec.words.is_empty()),
+            must_prepare: self.attempt.plan.must_prepare(&self.attempt.record),
             has_never_passed: self.attempt.record.has_never_passed(),
             affected: self.attempt.plan.hook.turn.services.clone(),
             ..HookFacts::default()
@@ -257,7 +258,7 @@ impl Guard {
     }
 
     /// Warns of names in `services` that match nothing, and then declares all services as affected.
-    async fn check_service_names(&mut self, facts: &mut HookFacts) {
+    pub(super) async fn check_service_names(&mut self, facts: &mut HookFacts) {
         let names = &mut self.turn.service_names;
         let has_changed = names.check(&self.attempt.plan, &self.attempt.client).await;
 

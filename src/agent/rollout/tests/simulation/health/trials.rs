@@ -73,7 +73,7 @@ impl World {
                 trial.findings.has_checked_all = trial.findings.has_changes;
             }
             Step::KeepGoodFiles => self.keep_proven_files(id, trial.terms.proven.as_deref()),
-            Step::Check | Step::CheckInPlace | Step::Activate => {}
+            Step::Prepare | Step::Check | Step::CheckInPlace | Step::Activate => {}
 
             Step::Withdraw => self.begin_turn(id, trial),
             Step::Replace => hook.install(Some(hook.wanted)),

@@ -1,0 +1,153 @@
+//! Runs the hook's `prepare`, which precedes all checks, writes and withdrawals of a change.
+
+use std::ffi::OsString;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::Guard;
+use crate::agent::hook::command::{self, CommandSpec};
+use crate::agent::hook::event::state::{Lock, StateError};
+use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::agent::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
+use crate::agent::hook::shutdown::Stage;
+use crate::agent::hook::unconfined;
+use crate::agent::rollout::deployer::Trial;
+use crate::agent::rollout::preparation::PrepareNeed;
+use crate::fleet::history::HistoryQuery;
+
+/// The polling interval while another hook of this host runs its `prepare`.
+const LOCK_EVERY: Duration = Duration::from_millis(100);
+
+/// The number of changes of a hook's key that are searched for an undo.
+const SEARCHED_CHANGES_MAX: usize = 64;
+
+impl Guard {
+    /// Runs `prepare` if it is due, and succeeds if the change may continue.
+    pub(super) async fn run_prepare(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
+        let plan = Arc::clone(&self.attempt.plan);
+        let (Some(command), Some(rendering)) = (plan.digest_prepare(), &self.prepared) else {
+            return Ok(());
+        };
+        // Do nothing irreversible for a change that is certain to fail.
+        if let Err(error) = &rendering.files {
+            return Err(ApplyError::Prepare(Arc::clone(error)));
+        }
+
+        let is_due = match self.attempt.record.preparation.find_need(&command) {
+            PrepareNeed::None => false,
+            PrepareNeed::UnlessUndo => !self.attempt.may_be_undo().await?,
+            PrepareNeed::Run => true,
+        };
+        if is_due {
+            self.attempt.execute_prepare().await?;
+            self.attempt.record.preparation.note_run(&command);
+            self.attempt.save().await?;
+        } else {
+            self.print("skipping prepare, which has already run on this host");
+        }
+
+        if plan.lacks_owner {
+            plan.with_owners().map_err(ApplyError::MissingOwner)?;
+            return Err(ApplyError::NewOwner);
+        }
+        if !is_due {
+            return Ok(());
+        }
+
+        // The command can take minutes, in which the hook or the fleet may have changed.
+        if *self.attempt.stage.borrow() >= Stage::Stopping {
+            return Err(ApplyError::Interrupted);
+        }
+        self.renew_turn(trial).await.map_err(ApplyError::Postponed)
+    }
+
+    async fn renew_turn(&mut self, trial: &mut Trial) -> Result<(), String> {
+        let Some(mut request) = trial.terms.confirmation.clone() else {
+            return Ok(());
+        };
+        self.check_service_names(request.hook.get_or_insert_default())
+            .await;
+        let Some(registration) = &self.registration else {
+            return Ok(());
+        };
+
+        let sending = self.attempt.client.send_step(&registration.group, &request);
+        match timeout(REQUEST_TIMEOUT, sending).await {
+            Ok(Ok(response)) => trial.terms.renew(response),
+            Ok(Err(error)) => Err(format!("cannot confirm the turn after prepare: {error}")),
+            Err(_) => Err(String::from(
+                "cannot confirm the turn after prepare: no response",
+            )),
+        }
+    }
+}
+
+impl Attempt {
+    /// Returns whether an undo may have changed the hook's key since the hook last passed here.
+    async fn may_be_undo(&self) -> Result<bool, ApplyError> {
+        let Some(source) = &self.plan.hook.source else {
+            return Ok(false);
+        };
+
+        let query = HistoryQuery {
+            limit: Some(SEARCHED_CHANGES_MAX),
+            ..HistoryQuery::last_change_of(source.api, &source.key)
+        };
+        let postpone = |cause: String| {
+            let key = source.label();
+            ApplyError::Postponed(format!(
+                "cannot read the history of {key} for prepare: {cause}"
+            ))
+        };
+        let mut changes = match timeout(REQUEST_TIMEOUT, self.client.fetch_history(&query)).await {
+            Ok(Ok(page)) => page.changes,
+            Ok(Err(error)) => return Err(postpone(error.to_string())),
+            Err(_) => return Err(postpone(String::from("no response"))),
+        };
+
+        // Without a recorded change, a restore from backup may have brought the text back.
+        changes.retain(|change| change.index > self.record.index);
+        Ok(changes.is_empty() || changes.iter().any(|change| change.undoes.is_some()))
+    }
+
+    async fn execute_prepare(&self) -> Result<(), ApplyError> {
+        let _lock = self.lock_prepare().await?;
+        let plan = &self.plan;
+        let spec = CommandSpec {
+            words: plan
+                .hook
+                .prepare
+                .iter()
+                .flatten()
+                .map(OsString::from)
+                .collect(),
+            ..CommandSpec::clone(&plan.spec)
+        };
+        let mut input = self.begin_input();
+        input.unit = unconfined::choose_unit(&plan.name, &plan.state);
+
+        self.log("running prepare");
+        let outcome = Box::pin(command::run(Arc::new(spec), input, self.stage.clone())).await;
+        if outcome.is_success() {
+            Ok(())
+        } else if *self.stage.borrow() >= Stage::Stopping {
+            // The failure may only mean that the host is shutting down.
+            Err(ApplyError::Interrupted)
+        } else {
+            Err(ApplyError::PrepareCommand(outcome))
+        }
+    }
+
+    /// Waits for the `prepare` of other hooks, because a package manager fails if another one runs.
+    async fn lock_prepare(&self) -> Result<Option<Lock>, ApplyError> {
+        while *self.stage.borrow() < Stage::Stopping {
+            match Lock::take(&self.plan.state.with_file_name(".prepare")) {
+                Err(StateError::InUse(_)) => sleep(LOCK_EVERY).await,
+                taken => return Ok(taken.ok()),
+            }
+        }
+        Err(ApplyError::Interrupted)
+    }
+}

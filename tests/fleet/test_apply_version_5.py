@@ -51,3 +51,7 @@ def test_a_secret_file_and_a_pause_are_refused(site):
     assert site.ctl("get", f"{PREFIX}/value") == "first\n"
 
     assert "needs cluster version 6" in site.ctl("rollout", "pause", PREFIX, status=4)
+
+
+def test_a_restart_names_the_cluster_version_that_it_needs(site):
+    assert "needs cluster version 7" in site.ctl("restart", "app", status=4)

@@ -10,6 +10,8 @@ use crate::fleet::rollout::{Obstacle, Verdict};
 struct Host {
     deployer: Deployer,
     facts: HostFacts,
+    /// The restart that the cluster requests in its responses.
+    restart: Option<String>,
     now: Instant,
 }
 
@@ -46,6 +48,7 @@ impl Host {
         Self {
             deployer,
             facts,
+            restart: None,
             now: Instant::now(),
         }
     }
@@ -70,6 +73,7 @@ impl Host {
             verdict,
             queue_status: Some(QueueStatus {
                 is_drained,
+                restart: self.restart.clone(),
                 ..QueueStatus::default()
             }),
             blocker: None,
@@ -243,4 +247,42 @@ fn lost_files_restart_only_a_service_that_is_down_on_a_host_that_is_not_drained(
         host.deployer.probed(Some(probe), host.now);
         assert_eq!(matches!(host.next(), Task::Run(_)), restarts);
     }
+}
+
+#[test]
+fn a_failed_prepare_touches_neither_files_nor_services() {
+    let mut host = Host::start("present", false);
+    host.facts.must_prepare = true;
+
+    let (_, steps) = host.run(Findings::default(), Some(Step::Prepare));
+    assert_eq!(steps, [Step::NoteServices, Step::Prepare]);
+    assert!(matches!(host.deployer.status(), Status::Rejected(_)));
+}
+
+#[test]
+fn a_turn_is_not_renewed_once_its_substitute_has_gone() {
+    let mut trial = Trial::default();
+    let accepted = Response::new(1, Verdict::Accepted);
+    assert_eq!(trial.terms.renew(accepted.clone()), Ok(()));
+
+    trial.terms.granted.replaceable = vec![String::from("services/web/a")];
+    assert!(trial.terms.renew(accepted).is_err());
+}
+
+#[test]
+fn a_restart_runs_the_command_once_even_beside_edited_checks() {
+    let mut host = Host::start("present", true);
+    host.restart = Some(String::from("x"));
+    host.answer(Verdict::Accepted, false);
+
+    let findings = Findings {
+        untried: UntriedSteps::Checks,
+        ..Findings::default()
+    };
+    let (trial, steps) = host.run(findings, None);
+    assert!(steps.contains(&Step::Activate) && !trial.terms.is_resumed);
+    assert_eq!(host.deployer.evidence().restarted, host.restart);
+
+    host.answer(Verdict::Accepted, false);
+    assert!(matches!(host.next(), Task::Wait(_)));
 }

@@ -10,6 +10,7 @@ mod order;
 mod outcomes;
 mod queue;
 mod repetition;
+mod restarts;
 mod results;
 mod roles;
 mod site;

@@ -315,3 +315,17 @@ fn a_first_run_on_the_last_instance_waits_for_a_turn_but_not_for_a_dead_host() {
     site.switch_off("a");
     assert_eq!(site.send("b/new", first_run), "ok");
 }
+
+#[test]
+fn down_hosts_take_turns_together_unless_they_have_an_untried_prepare() {
+    for must_prepare in [false, true] {
+        let mut site = super::health::backends("wide1 wide2");
+        for host in ["wide1", "wide2"] {
+            site.report(host, coordinator::AnnouncerState::Down);
+        }
+
+        site.facts.must_prepare = must_prepare;
+        assert_eq!(site.ask("wide1", 2), "ok");
+        assert_eq!(site.ask("wide2", 2) == "ok", !must_prepare);
+    }
+}

@@ -213,7 +213,7 @@ fn hooks() -> String {
              restores the last files that passed and runs the command again. The state that failed is not tried again \
              until a key change alters the rendered files, or until etcdctl-hook-retry(1).",
             "With rollout, the hosts whose hooks have the same name and key take turns, and the first failure halts that \
-             state for the others; see etcdctl-rollout(1).",
+             state for the others; see etcdctl-rollout(1) and etcdctl-restart(1).",
             "Each hook is a YAML file. etcdctl-hook-check(1) checks hooks, etcdctl-hook-run(1) runs them; \
              etcd-hooks.service runs all hooks of the host, and etcd-hook@NAME.service a single one.",
             "A hook may run commands as root. The directory and the files must belong to root and must not be \

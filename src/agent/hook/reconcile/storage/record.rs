@@ -340,7 +340,8 @@ mod tests {
         let services = include_str!("../../../../../tests/data/hook-state/services.rendered");
         let drift = include_str!("../../../../../tests/data/hook-state/drift.rendered");
         let limits = include_str!("../../../../../tests/data/hook-state/limits.rendered");
-        for text in [first, drift, services, limits]
+        let prepared = include_str!("../../../../../tests/data/hook-state/prepared.rendered");
+        for text in [first, drift, services, prepared, limits]
             .into_iter()
             .chain(second.split_inclusive('\n'))
         {

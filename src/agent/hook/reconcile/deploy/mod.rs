@@ -23,3 +23,6 @@ pub(crate) mod process;
 pub(crate) mod stage;
 pub(crate) mod trial;
 pub(crate) mod withheld;
+
+#[cfg(test)]
+mod tests;

@@ -326,6 +326,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn format_2_has_directories() {
+        let fixture = include_str!("../../../../../tests/data/hook-state/format-2.unchecked");
+        let read = Journal::parse(fixture.as_bytes()).expect("format 2");
+        assert_eq!(
+            read.files[Path::new("/srv/www")],
+            OldFile::Directory {
+                mode: 0o750,
+                user: 33,
+                group: 33
+            }
+        );
+        assert_eq!(
+            serde_json::to_string(&read).expect("JSON"),
+            fixture.trim_end()
+        );
+    }
+
+    #[test]
     fn format_1_is_read_and_a_later_one_is_refused() {
         let fixture = include_str!("../../../../../tests/data/hook-state/app.unchecked");
 

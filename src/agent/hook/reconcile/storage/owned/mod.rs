@@ -236,13 +236,10 @@ impl OwnedPaths {
                 path.named_at_ms = now_ms;
                 let may_have_moved =
                     path.created.is_none() && !record.files.contains_key(dest) && path.is_at(dest);
-                if may_have_moved
-                    && neighbors
+                if may_have_moved {
+                    neighbors
                         .get_or_insert_with(|| Neighbors::read(&plan.state))
-                        .have_created(&path)
-                {
-                    // Use index 0, because an undo of the move must not remove the file.
-                    path.created = Some(0);
+                        .hand_over(&mut path);
                 }
             }
 
@@ -313,4 +310,26 @@ fn resolve_all(wanted: &[Rendered]) -> Vec<PathBuf> {
         resolved
     });
     resolved.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn format_1_is_read_and_a_later_one_is_refused() {
+        let fixture = include_str!("../../../../../../tests/data/hook-state/app.paths");
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("app.paths");
+
+        replace_file(&path, fixture).expect("written");
+        let owned = OwnedPaths::load(&path).expect("format 1");
+        assert_eq!(
+            serde_json::to_string(&owned).expect("JSON"),
+            fixture.trim_end()
+        );
+
+        replace_file(&path, &fixture.replace(":1,", ":2,")).expect("written");
+        assert!(OwnedPaths::load(&path).is_err());
+    }
 }

@@ -46,9 +46,13 @@ impl Neighbors {
             || find_declaring_hook(&self.state, &path.resolved).is_some()
     }
 
-    pub(super) fn have_created(&self, path: &OwnedPath) -> bool {
-        self.paths
-            .get(&path.resolved)
-            .is_some_and(|other| other.created.is_some())
+    /// Makes `path` the successor of another hook's record of the same file, if there is one.
+    pub(super) fn hand_over(&self, path: &mut OwnedPath) {
+        if let Some(other) = self.paths.get(&path.resolved) {
+            // Use index 0, because an undo of the move must not remove the file.
+            path.created = other.created.and(Some(0));
+            // Keep the order of the hooks even if the clock was set back.
+            path.named_at_ms = path.named_at_ms.max(other.named_at_ms.saturating_add(1));
+        }
     }
 }

@@ -1,0 +1,502 @@
+//! Applies sets of paths to a real directory, with a kill or a full disk before each disk operation.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::{fs, io};
+
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::stage::{prepare_commit, stage};
+use crate::agent::hook::parse;
+use crate::agent::hook::plan::HookPlan;
+use crate::agent::hook::reconcile::output::fault::INJECTOR;
+use crate::agent::hook::reconcile::output::{Content, Rendered, fault_point};
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::storage::backup::{clear_directories, locate_removed};
+use crate::agent::hook::reconcile::storage::good::FileSet;
+use crate::agent::hook::reconcile::storage::owned::{OwnedPaths, Removals, list_left};
+use crate::agent::hook::reconcile::storage::record::RenderRecord;
+use crate::agent::hook::reconcile::storage::unchecked::{
+    UncheckedFiles, install_all, restore_old_files,
+};
+use crate::host::atomic_file;
+
+/// The content and the mode of each path, relative to the host's `etc`.
+type Paths = BTreeMap<PathBuf, (Content, Option<u32>)>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Course {
+    Passes,
+    PassesCheck,
+    FailsCheck,
+    FailsCommand,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    Kill,
+    FullDisk,
+}
+
+struct Host {
+    root: TempDir,
+    hook: &'static str,
+    prunes: bool,
+    removals: Removals,
+}
+
+struct Random(u64);
+
+impl Random {
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        self.0 = self
+            .0
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
+        choices[usize::try_from(self.0 >> 33).expect("31 bits") % choices.len()]
+    }
+
+    fn add_path(&mut self, paths: &mut Paths, name: &Path, outside: &Path) {
+        let path = match self.pick(&[
+            "file",
+            "file",
+            "directory",
+            "directory",
+            "link",
+            "absent",
+            "none",
+        ]) {
+            "file" => (
+                Content::File(vec![0xff, self.pick(&[0, 1, 2])].into()),
+                Some(self.pick(&[0o600, 0o644])),
+            ),
+            "directory" if name.components().count() < 3 => {
+                self.add_path(paths, &name.join("a"), outside);
+                self.add_path(paths, &name.join("b"), outside);
+                (Content::Directory, Some(self.pick(&[0o700, 0o755])))
+            }
+            "link" => (Content::Link(outside.to_owned()), None),
+            "absent" => (Content::Absent, None),
+            _ => return,
+        };
+        paths.insert(name.to_owned(), path);
+    }
+}
+
+/// Returns files that contain their names. A name that ends with a slash is a directory.
+fn to_paths(names: &[&str]) -> Paths {
+    let paths = names.iter().map(|name| match name.strip_suffix('/') {
+        Some(name) => (PathBuf::from(name), (Content::Directory, Some(0o755))),
+        None => (
+            PathBuf::from(name),
+            (Content::File(name.as_bytes().to_vec().into()), Some(0o644)),
+        ),
+    });
+    paths.collect()
+}
+
+/// Replaces `to` by a copy of `from`. Files are hard-linked, because none is written in place.
+fn mirror(from: &Path, to: &Path) {
+    let _ = fs::remove_dir_all(to);
+    fs::create_dir(to).expect("created");
+    fs::set_permissions(to, from.metadata().expect("found").permissions()).expect("set");
+
+    for entry in fs::read_dir(from).expect("listed").flatten() {
+        let copy = to.join(entry.file_name());
+        if entry.file_type().expect("found").is_dir() {
+            mirror(&entry.path(), &copy);
+        } else {
+            fs::hard_link(entry.path(), copy).expect("linked");
+        }
+    }
+}
+
+fn save(plan: &StatePlan, record: &RenderRecord) -> io::Result<()> {
+    fault_point()?;
+    atomic_file::write(&plan.state, &serde_json::to_vec(record)?, 0o600).map(drop)
+}
+
+fn roll_back(plan: &StatePlan) -> Result<(), Box<dyn Error>> {
+    let mut record = RenderRecord::peek(&plan.state);
+    restore_old_files(plan)?;
+    let good = FileSet::load(plan, &record)?;
+    good.restore()?;
+
+    record.files.extend(good.to_digests());
+    OwnedPaths::update(plan, |owned| owned.forget_reverted(&record))?;
+    record.end_command();
+    Ok(save(plan, &record)?)
+}
+
+impl Host {
+    fn new(foreign: &[&str]) -> Self {
+        // Prefer memory, where the many syncs cost nothing.
+        let root = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
+        let host = Self {
+            root: root.expect("a directory"),
+            hook: "app",
+            prunes: true,
+            removals: Removals {
+                cluster: Some(String::from("c1")),
+                index: 5,
+                ..Removals::default()
+            },
+        };
+
+        for name in ["", "disk", "disk/etc", "disk/state"] {
+            fs::create_dir_all(host.at(name)).expect("created");
+            fs::set_permissions(host.at(name), fs::Permissions::from_mode(0o700)).expect("set");
+        }
+        host.plant(foreign);
+        host
+    }
+
+    fn at(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    fn etc(&self, name: impl AsRef<Path>) -> PathBuf {
+        self.at("disk/etc").join(name)
+    }
+
+    fn plant(&self, names: &[&str]) {
+        for (name, (content, mode)) in to_paths(names) {
+            let path = self.etc(name);
+            if content == Content::Directory {
+                fs::create_dir(&path).expect("created");
+            } else {
+                fs::write(&path, content.as_bytes()).expect("written");
+            }
+            fs::set_permissions(path, fs::Permissions::from_mode(mode.expect("a mode")))
+                .expect("set");
+        }
+    }
+
+    fn read(&self) -> Paths {
+        let mut paths = Paths::new();
+        let mut directories = vec![PathBuf::new()];
+
+        while let Some(directory) = directories.pop() {
+            for entry in fs::read_dir(self.etc(&directory))
+                .expect("listed")
+                .flatten()
+            {
+                let name = directory.join(entry.file_name());
+                let found = entry.metadata().expect("found");
+                let mode = Some(found.mode() & 0o7777);
+                let path = if found.is_dir() {
+                    directories.push(name.clone());
+                    (Content::Directory, mode)
+                } else if let Ok(target) = fs::read_link(entry.path()) {
+                    (Content::Link(target), None)
+                } else {
+                    (
+                        Content::File(fs::read(entry.path()).expect("read").into()),
+                        mode,
+                    )
+                };
+                paths.insert(name, path);
+            }
+        }
+        paths
+    }
+
+    /// Returns a hook with an item for each topmost path. Directories are copied trees.
+    fn plan(&self, paths: &Paths) -> Arc<StatePlan> {
+        let mut items = Vec::new();
+        for (name, (content, _)) in paths {
+            if name
+                .parent()
+                .is_some_and(|parent| paths.contains_key(parent))
+            {
+                continue;
+            }
+            let dest = self.etc(name);
+            items.push(match content {
+                Content::File(_) => json!({"dest": dest, "copy": "/app/file"}),
+                Content::Directory => json!({"dest": dest, "copy-dir": "/app/tree"}),
+                Content::Link(target) => json!({"dest": dest, "link": target}),
+                Content::Absent => json!({"dest": dest, "absent": true}),
+            });
+        }
+
+        let text = json!({"key": "/app", "files": items, "prune": self.prunes, "command": "true"});
+        let hook = parse(&text.to_string()).expect("a hook");
+        let state = self.at("disk/state");
+        match HookPlan::new(self.hook, &hook, &state, &state) {
+            Ok(HookPlan::State(plan)) => Arc::from(plan),
+            _ => panic!("no state hook"),
+        }
+    }
+
+    /// Runs the disk operations of a change, in the order of a hook with `on-failure: rollback`.
+    fn change(&self, paths: &Paths, course: Course) -> Result<(), Box<dyn Error>> {
+        let plan = self.plan(paths);
+        let mut record = RenderRecord::peek(&plan.state);
+        let wanted = paths.iter().rev().map(|(name, (content, mode))| Rendered {
+            mode: *mode,
+            ..Rendered::new(self.etc(name), content.clone())
+        });
+        let staged = stage(&plan, &record, wanted.collect(), &self.removals)?;
+        FileSet::load(&plan, &record)?.save(&plan)?;
+
+        let install = || UncheckedFiles::install(Arc::clone(&plan), &staged.new);
+        let installed = match course {
+            Course::FailsCheck => return Ok(install()?.revert()?),
+            Course::PassesCheck => Some(install()?),
+            Course::Passes | Course::FailsCommand => None,
+        };
+
+        prepare_commit(&plan, &staged.new, self.removals.index, installed.is_some())?;
+        record.forget_replaced(&staged.digests);
+        record.is_command_pending = true;
+        save(&plan, &record)?;
+        match installed {
+            Some(installed) => installed.commit()?,
+            None => install_all(Arc::clone(&plan), &staged.new)?,
+        }
+        drop(staged.new);
+        if course == Course::FailsCommand {
+            return roll_back(&plan);
+        }
+
+        FileSet::capture(&plan)?.save(&plan)?;
+        record.files = staged.digests;
+        record.files.retain(|dest, _| !staged.pruned.contains(dest));
+        record.cluster.clone_from(&self.removals.cluster);
+        record.index = self.removals.index;
+        record.end_command();
+        save(&plan, &record)?;
+        OwnedPaths::update(&plan, OwnedPaths::finish)?;
+        Ok(())
+    }
+
+    fn apply(&self, names: &[&str]) -> Paths {
+        self.change(&to_paths(names), Course::Passes)
+            .expect("applied");
+        self.read()
+    }
+
+    /// Runs a change with a fault at operation `step`, and restarts the hook. Returns false if the
+    /// change has fewer operations.
+    fn interrupt(&self, paths: &Paths, course: Course, fault: Fault, step: usize) -> bool {
+        let count = Rc::new(Cell::new(0_usize));
+        let counter = Rc::clone(&count);
+        let disk = self.at("disk");
+        let image = self.at("killed");
+        INJECTOR.set(Some(Box::new(move || -> io::Result<()> {
+            if counter.replace(counter.get() + 1) != step {
+                return Ok(());
+            }
+            // Keep an image of this moment, because a killed process runs no destructor.
+            mirror(&disk, &image);
+            Err(io::ErrorKind::StorageFull.into())
+        })));
+
+        let result = self.change(paths, course);
+        INJECTOR.set(None);
+        if count.get() <= step {
+            result.expect("no fault was injected");
+            return false;
+        }
+        if fault == Fault::Kill {
+            mirror(&self.at("killed"), &self.at("disk"));
+        }
+
+        let plan = self.plan(paths);
+        let record = RenderRecord::peek(&plan.state);
+        let lines = clear_directories(&plan, &record);
+        assert!(!lines.concat().contains("warning"), "{lines:?}");
+        if course == Course::FailsCommand && record.is_command_pending {
+            roll_back(&plan).expect("rolled back");
+        }
+        true
+    }
+}
+
+fn run_seed(seed: u64) {
+    // Links lead to `outside`, whose files have the same names as those in the hook's directories.
+    let foreign = [
+        "adopted",
+        "outside/",
+        "outside/a",
+        "outside/b",
+        "shared/",
+        "shared/foreign",
+    ];
+    let host = Host::new(&foreign);
+    let mut random = Random(seed);
+    let mut old = to_paths(&foreign);
+
+    for _ in 0..5 {
+        let mut wanted = to_paths(&[random.pick(&["adopted", "shared/"])]);
+        for name in ["a", "b", "shared/a"] {
+            random.add_path(&mut wanted, Path::new(name), &host.etc("outside"));
+        }
+        let mut new = to_paths(&foreign);
+        new.extend(wanted.clone());
+        new.retain(|_, (content, _)| *content != Content::Absent);
+
+        let course = random.pick(&[
+            Course::Passes,
+            Course::PassesCheck,
+            Course::FailsCheck,
+            Course::FailsCommand,
+        ]);
+        let passes = matches!(course, Course::Passes | Course::PassesCheck);
+        mirror(&host.at("disk"), &host.at("before"));
+
+        for fault in [Fault::Kill, Fault::FullDisk] {
+            for step in 0.. {
+                mirror(&host.at("before"), &host.at("disk"));
+                if !host.interrupt(&wanted, course, fault, step) {
+                    break;
+                }
+
+                let case = format!("seed {seed}, {course:?}, {fault:?} at {step}");
+                let found = host.read();
+                assert!(
+                    found == old || passes && found == new,
+                    "{case}:\n{old:?}\n{new:?}\n{found:?}"
+                );
+                host.change(&wanted, Course::Passes).expect(&case);
+                assert_eq!(host.read(), new, "{case}: the retry");
+                assert_eq!(
+                    host.apply(&[]),
+                    to_paths(&foreign),
+                    "{case}: pruning everything"
+                );
+            }
+        }
+
+        assert_eq!(
+            &host.read(),
+            if passes { &new } else { &old },
+            "seed {seed}"
+        );
+        if passes || random.pick(&[true, false]) {
+            host.change(&wanted, Course::Passes).expect("applied");
+            old = new;
+        }
+    }
+}
+
+#[test]
+fn a_fault_at_any_step_leaves_the_old_or_the_new_set() {
+    let seeds: u64 =
+        std::env::var("OXETCD_PATH_SEEDS").map_or(6, |text| text.parse().expect("a number"));
+    (0..seeds).for_each(run_seed);
+}
+
+#[test]
+fn a_pruned_file_is_saved_and_foreign_paths_are_left_and_listed() {
+    let host = Host::new(&["found"]);
+    host.apply(&["found", "d/", "d/own"]);
+    host.plant(&["d/foreign"]);
+    assert_eq!(host.apply(&[]), to_paths(&["found", "d/", "d/foreign"]));
+
+    let plan = host.plan(&Paths::new());
+    let saved = locate_removed(&plan, &host.etc("d/own")).expect("a path");
+    assert_eq!(fs::read_to_string(saved).expect("saved"), "d/own");
+    assert_eq!(list_left(&plan.state), [host.etc("d"), host.etc("found")]);
+
+    let absent = Paths::from([(PathBuf::from("d"), (Content::Absent, None))]);
+    let error = host.change(&absent, Course::Passes).expect_err("not empty");
+    assert!(error.to_string().contains("contains foreign"), "{error}");
+}
+
+#[test]
+fn a_file_at_the_path_of_a_reverted_creation_is_foreign() {
+    for course in [Course::FailsCheck, Course::FailsCommand] {
+        let host = Host::new(&[]);
+        host.change(&to_paths(&["a"]), course).expect("reverted");
+        host.plant(&["a"]);
+        assert_eq!(host.apply(&[]), to_paths(&["a"]), "{course:?}");
+    }
+}
+
+#[test]
+fn a_restore_or_a_new_cluster_prunes_nothing_even_later() {
+    for (cluster, index) in [("c2", 9), ("c1", 2)] {
+        let mut host = Host::new(&[]);
+        host.apply(&["d/", "d/a", "d/b"]);
+        host.removals.cluster = Some(cluster.to_owned());
+        host.removals.index = index;
+        host.apply(&["d/", "d/b"]);
+
+        host.removals.index = 20;
+        assert_eq!(host.apply(&["d/"]), to_paths(&["d/", "d/a"]));
+        host.apply(&["d/", "d/a"]);
+        assert_eq!(host.apply(&["d/"]), to_paths(&["d/"]));
+    }
+}
+
+#[test]
+fn a_removal_waits_for_rights_and_for_other_hooks() {
+    for is_partial in [true, false] {
+        let mut host = Host::new(&[]);
+        host.apply(&["d/", "d/a"]);
+        host.removals.is_partial = is_partial;
+        host.removals.is_deferred = !is_partial;
+        assert_eq!(host.apply(&["d/"]), to_paths(&["d/", "d/a"]));
+
+        host.removals = Removals::default();
+        assert_eq!(host.apply(&["d/"]), to_paths(&["d/"]));
+    }
+}
+
+#[test]
+fn without_prune_an_undo_removes_only_what_its_change_created() {
+    let mut host = Host::new(&["found"]);
+    host.prunes = false;
+    host.apply(&["a", "older"]);
+    host.removals.index = 8;
+    host.apply(&["a", "added", "found"]);
+
+    host.removals.undone_since = Some(8);
+    assert_eq!(host.apply(&["a"]), to_paths(&["a", "found", "older"]));
+}
+
+#[test]
+fn a_moved_file_belongs_to_its_new_hook() {
+    let mut host = Host::new(&[]);
+    host.apply(&["a"]);
+    host.hook = "other";
+    host.apply(&["a"]);
+
+    host.hook = "app";
+    assert_eq!(host.apply(&[]), to_paths(&["a"]));
+    host.hook = "other";
+    assert_eq!(host.apply(&[]), Paths::new());
+}
+
+#[test]
+fn a_link_leads_no_write_or_removal_out_of_a_directory() {
+    let host = Host::new(&["outside/", "outside/a"]);
+    host.apply(&["d/", "d/a"]);
+    fs::remove_dir_all(host.etc("d")).expect("removed");
+    symlink("outside", host.etc("d")).expect("linked");
+
+    assert!(
+        host.change(&to_paths(&["d/", "d/a", "d/b"]), Course::Passes)
+            .is_err()
+    );
+    assert_eq!(host.apply(&[]), to_paths(&["outside/", "outside/a"]));
+}
+
+#[test]
+fn another_name_for_the_same_file_is_no_removal() {
+    let host = Host::new(&["usr/"]);
+    symlink("usr", host.etc("lib")).expect("linked");
+    host.apply(&["lib/a"]);
+
+    for _ in 0..2 {
+        assert!(host.apply(&["usr/a"]).contains_key(Path::new("usr/a")));
+    }
+}

@@ -1,0 +1,79 @@
+"""What leaves a hook leaves its hosts. Needs root."""
+
+import os
+from pathlib import Path
+
+from fixture.hook_group import HOOKS, HookGroup
+from fixture.hooks import HookHost
+from fixture.processes import wait_for
+
+
+def list_files(host):
+    return sorted(path.stem for path in host.folder.glob("*.conf"))
+
+
+def to_templates(group, *names):
+    return [group.to_template(name=f"{name}.conf") for name in names]
+
+
+def test_a_file_is_renamed_restored_moved_and_removed(programs, processes):
+    group = HookGroup(programs, processes, "v2")
+    [host] = group.hosts
+    (host.folder / "packaged.conf").write_text("packaged")
+
+    def to_hook(*names, **settings):
+        return group.to_hook(templates=to_templates(group, *names), prune=True, **settings)
+
+    group.change(to_hook("app", "shop", "admin", "packaged"))
+    assert group.change(to_hook("app", "store", "admin")) == group.on_each("start", "A1")
+    assert list_files(host) == ["admin", "app", "packaged", "store"]
+    assert Path(f"{host.state}/removed{group.shared}/shop.conf~").read_text() == "A1"
+
+    assert group.change(to_hook("app", "store", check="test -e admin.conf"), status=5) == []
+    assert list_files(host) == ["admin", "app", "packaged", "store"]
+
+    for other, expected in [(["admin"], ["admin", "app", "packaged"]), ([], ["app", "packaged"])]:
+        assert not Path(f"{host.state}/removed{group.shared}/admin.conf~").exists()
+        hooks = {"app.yaml": to_hook("app"), "other.yaml": group.to_hook(templates=None, files=to_templates(group, *other), prune=True)}
+        group.ctl("apply", group.write({"value": "1"}, others={HOOKS: hooks}), "--wait")
+        assert list_files(host) == expected
+
+
+def test_an_undo_removes_a_new_file_where_it_had_passed(programs, processes):
+    pair = HookGroup(programs, processes, "v2", size=2)
+    # Only the first host passes with the new file.
+    check = f"test ! -e beta.conf || mkdir {processes.folder}/passed"
+    pair.change(pair.to_hook(check=check))
+
+    steps = pair.change(pair.to_hook(check=check, templates=to_templates(pair, "app", "beta")), status=5)
+    assert [list_files(host) for host in pair.hosts] == [["app"], ["app"]]
+    assert steps == [steps[0]] * 2
+
+
+def test_all_kinds_of_paths_are_rolled_back_and_repaired(programs, processes, start_cluster):
+    host = HookHost(programs, processes, "h", start_cluster(size=1, election_ms=None).members[0].client_url)
+    www, data, link, default = (host.folder / name for name in ("www", "data", "link", "default"))
+    default.write_text("packaged")
+    host.put("one")
+    host.put("index", "www/index")
+    host.put("style", "www/css/style")
+    kinds = {www: {"copy-dir": "/config/app/www"}, data: {"directory": True, "owner": "daemon", "mode": "0750"}}
+    kinds |= {link: {"link": "www"}, default: {"absent": True}}
+    files = [{"dest": str(dest), **kind} for dest, kind in kinds.items()]
+    host.configure(files=files, prune=True, command="test -e www/css/style").start()
+
+    def is_right():
+        has_link = link.is_symlink() and os.readlink(link) == "www"
+        has_directory = (data.owner(), data.stat().st_mode & 0o777) == ("daemon", 0o750)
+        return has_link and has_directory and not default.exists() and (www / "css/style").read_text() == "style"
+
+    host.wait_until_settled("one")
+    assert is_right()
+    for damage in (link.unlink, default.touch, lambda: data.chmod(0o777), lambda: (www / "css/style").write_text("edited")):
+        damage()
+        wait_for(is_right, "the damage is repaired")
+        host.wait_until_settled("one")
+
+    host.ctl("rm", "--recursive", "/config/app/www/css")
+    host.wait_for("rolled back", "one")
+    assert is_right()

@@ -16,6 +16,7 @@ use crate::client::report::read_own_report;
 use crate::ctl::session::{self, Session};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions};
+use crate::fleet::rollout::order::OrderGraph;
 
 /// Validates the hook files. If a member is reachable, also renders their templates from the
 /// current keys. With `must_render`, being unable to read the keys is an error.
@@ -60,6 +61,7 @@ pub(crate) fn check(
         }
     }
     errors.extend(find_conflicts(hooks, &plans));
+    errors.extend(find_cycles(hooks, names));
 
     warn_of_unknown_services(global, &plans)?;
     warn_of_keys_elsewhere(global, &subjects)?;
@@ -107,6 +109,19 @@ pub(crate) fn check(
     } else {
         Err(Exit::plain(1, errors.join("\n")))
     }
+}
+
+/// Returns an error for each of the hooks `names` whose `after` forms a cycle on this host.
+fn find_cycles(hooks: &HookDirectory, names: &[String]) -> Vec<String> {
+    let all = hooks.names().iter();
+    let orders = Vec::from_iter(all.filter_map(|name| Some((name, hooks.read(name).ok()?.after))));
+    let mut graph = OrderGraph::default();
+    for (name, after) in &orders {
+        graph.add(name, after);
+    }
+
+    let describe = |name: &String| Some(format!("{name}: error: {}", graph.describe_cycle(name)?));
+    names.iter().filter_map(describe).collect()
 }
 
 /// Renders each hook from the current keys, printing its warnings and adding template errors to `errors`.

@@ -100,7 +100,7 @@ pub(crate) fn clear_directories(plan: &StatePlan, record: &RenderRecord) -> Vec<
         Err(error) => return vec![format!("warning: {error}")],
     }
 
-    if let Err(error) = OwnedPaths::update(plan, |owned| owned.forget_reverted(record)) {
+    if let Err(error) = OwnedPaths::update(plan, |owned| owned.resume(plan, record)) {
         lines.push(format!("warning: {error}"));
     }
 

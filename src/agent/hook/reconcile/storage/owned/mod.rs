@@ -213,8 +213,7 @@ impl OwnedPaths {
     }
 
     fn name(&mut self, plan: &StatePlan, record: &RenderRecord, wanted: &[Rendered]) {
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let now_ms = u64::try_from(now.as_millis()).unwrap_or_default();
+        let now_ms = read_clock_ms();
         let mut neighbors: Option<Neighbors> = None;
 
         for (Rendered { dest, content, .. }, resolved) in wanted.iter().zip(resolve_all(wanted)) {
@@ -259,6 +258,22 @@ impl OwnedPaths {
         }
     }
 
+    /// Brings the record up to date when the hook has started and claimed its destinations.
+    pub(crate) fn resume(&mut self, plan: &StatePlan, record: &RenderRecord) {
+        self.forget_reverted(record);
+        if !plan.prunes() {
+            return;
+        }
+
+        // Another hook may have had the paths meanwhile, in a move that was then undone.
+        let now_ms = read_clock_ms();
+        for (dest, path) in &mut self.paths {
+            if path.state == PathState::Named && plan.find_item(dest).is_some() {
+                path.named_at_ms = path.named_at_ms.max(now_ms);
+            }
+        }
+    }
+
     /// Unmarks the paths whose creation was reverted, because a later file there is foreign.
     pub(crate) fn forget_reverted(&mut self, record: &RenderRecord) {
         let absent = Content::Absent.to_digest();
@@ -294,6 +309,11 @@ impl OwnedPath {
     fn is_at(&self, dest: &Path) -> bool {
         dest.symlink_metadata().is_ok() && resolve(dest) == self.resolved
     }
+}
+
+fn read_clock_ms() -> u64 {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    u64::try_from(now.as_millis()).unwrap_or_default()
 }
 
 /// Returns where each path will be once all are installed. A link at an owned path is not followed.

@@ -11,6 +11,7 @@ use super::rollout_rights::{identify_sender, may_follow};
 use super::{Refused, Service};
 use crate::access::Principal;
 use crate::api::Api;
+use crate::fleet::rollout::Overview;
 use crate::fleet::rollout::coordinator::{FleetHooks, OrderRequest, Queue};
 use crate::fleet::rollout::order::{Clearance, OrderQuery, OrderedHook};
 use crate::membership::reports::Reports;
@@ -47,6 +48,30 @@ impl Service {
             decide(&store, &reports, &host, &query)
         });
         deciding.await.map_err(|_| Refused::Stopping)?
+    }
+}
+
+/// Adds to `overview` why hosts wait for other hooks. Such a host has not asked for a turn yet, so
+/// only its report has the reason.
+pub(super) fn add_order_waits(store: &Store, reports: &Reports, overview: &mut Overview) {
+    for heard in reports.list_heard() {
+        for item in &heard.report.items.hooks {
+            let progress = item.progress.as_ref();
+            let Some(wait) = progress.and_then(|progress| progress.order.wait.as_ref()) else {
+                continue;
+            };
+            if heard.is_silent() || identify_sender(store, &heard).is_none() {
+                break;
+            }
+
+            let rollouts = overview.rollouts.iter_mut();
+            let hosts = rollouts
+                .filter(|rollout| rollout.group.hook == item.name)
+                .flat_map(|rollout| &mut rollout.hosts);
+            for host in hosts.filter(|host| host.name == heard.report.name) {
+                host.wait_reason.get_or_insert_with(|| wait.reason.clone());
+            }
+        }
     }
 }
 

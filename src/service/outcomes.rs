@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Service;
 use super::observations::observe_hooks;
+use super::order::add_order_waits;
 use super::record_error::RecordError;
 use super::rollout_rights::{mask_instances, may_follow, may_read_drains, may_use_key};
 use crate::access::Principal;
@@ -86,9 +87,12 @@ impl Service {
         Ok(progress)
     }
 
-    /// Annotates each active halt in `overview` with the changes that may have caused it.
-    pub(crate) fn add_suspects(&self, reports: &Reports, overview: &mut Overview) {
+    /// Annotates `overview` with the waits for other hooks, and each active halt with the changes
+    /// that may have caused it.
+    pub(crate) fn add_causes(&self, reports: &Reports, overview: &mut Overview) {
         let store = self.applied().store.clone();
+        add_order_waits(&store, reports, overview);
+
         let has_halt = overview
             .rollouts
             .iter()

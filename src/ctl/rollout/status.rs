@@ -171,13 +171,19 @@ fn format_row(rollout: &ListedRollout, host: &ListedHost, silent: &SilentHosts) 
         ""
     };
 
+    // A wait for a turn has a note of its own.
+    let mut reason = host.reason.as_deref();
+    if host.waits_for.is_none() {
+        reason = reason.or(host.wait_reason.as_deref());
+    }
+
     [
         to_line(&host.name),
         format!("{}{set_aside}{drained}{silent}", name_phase(rollout, host)),
         host.index.to_string(),
         (host.applied_index).map_or_else(|| "-".to_owned(), |index| index.to_string()),
         if host.has_turn { "yes" } else { "-" }.to_owned(),
-        to_line(host.reason.as_deref().unwrap_or_default()),
+        to_line(reason.unwrap_or_default()),
     ]
 }
 

@@ -196,7 +196,7 @@ async fn respond(
     let response = match route {
         RecordRoute::List => {
             let mut overview = service.list_records(caller).await?;
-            service.add_suspects(reports, &mut overview);
+            service.add_causes(reports, &mut overview);
             service.add_outputs(caller, reports, &mut overview).await;
             return Ok(reply::json(encode(&overview)));
         }
@@ -204,7 +204,7 @@ async fn respond(
             let mut overview = service
                 .query_records(caller, &parse(request).await?)
                 .await?;
-            service.add_suspects(reports, &mut overview);
+            service.add_causes(reports, &mut overview);
             service.add_outputs(caller, reports, &mut overview).await;
             return Ok(reply::json(encode(&overview)));
         }

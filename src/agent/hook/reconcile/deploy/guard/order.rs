@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::Guard;
 use crate::agent::hook::reconcile::output::Content;
 use crate::agent::hook::reconcile::rendering::prepare::Prepared;
+use crate::agent::hook::reconcile::storage::owned::list_prunable;
 use crate::agent::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::status::{Condition, HookStatus};
@@ -63,6 +64,7 @@ impl Guard {
             && self
                 .find_order_poll()
                 .is_none_or(|time| time <= Instant::now());
+        let was_deferred = self.order.clearance.removal_wait.is_some();
         if self.order.subject != subject || is_poll_due {
             let query = self.to_query(prepared);
             let clearance = self.fetch_clearance(&query).await;
@@ -70,7 +72,28 @@ impl Guard {
             self.order.subject = subject;
         }
 
+        // The files that have passed still include the paths that may now be removed.
+        if was_deferred && self.order.clearance.removal_wait.is_none() {
+            self.passed = None;
+        }
+
         self.deployer.defer(self.order.clearance.wait.is_some());
+        self.defer_removals(was_deferred).await;
+    }
+
+    /// Keeps or releases the paths that the hook would prune, as the clearance says.
+    async fn defer_removals(&mut self, was_deferred: bool) {
+        let is_deferred = self.order.clearance.removal_wait.is_some();
+        if let Some(prepared) = &mut self.prepared
+            && (prepared.removals.is_deferred != is_deferred || was_deferred != is_deferred)
+        {
+            prepared.removals.is_deferred = is_deferred;
+            self.observe().await;
+        }
+
+        if !is_deferred && self.deployer.machine().is_current() {
+            self.order.owes_removals = false;
+        }
     }
 
     /// Returns the time of the next query, if the hook is waiting.
@@ -175,6 +198,7 @@ impl Guard {
             has_new_paths: files.any(|file| {
                 !matches!(file.content, Content::Absent) && file.dest.symlink_metadata().is_err()
             }),
+            has_removals: !list_prunable(plan, prepared).is_empty(),
             ..OrderQuery::default()
         };
 

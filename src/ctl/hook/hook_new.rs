@@ -17,7 +17,7 @@ use crate::ctl::{Exit, GlobalOptions, args};
 
 /// The content of the example hook file that `etcdctl hook new` creates. `NAME` stands for the
 /// hook's name.
-const TEXT: &str = r#"# The hook NAME: keeps a file in line with the keys below /services, and reloads a service when it has changed.
+const TEXT: &str = r#"# The hook NAME: keeps a file in line with the keys below /config/NAME, and restarts NAME.service when it has changed.
 #
 #   etcdctl hook check NAME         renders the template from the current keys, and reports errors
 #   etcdctl hook run --once NAME    shows how the file would change
@@ -26,42 +26,48 @@ const TEXT: &str = r#"# The hook NAME: keeps a file in line with the keys below 
 # All keys of this file: man etcd-hooks
 
 # The key to watch, with all keys below it.
-key: /services
+key: /config/NAME
 # With this line, the key is one of the v3 API; without it, one of v2.
 # api: v3
 
 # A type mistake in a template, such as arithmetic on the text of a key, is an error instead of a warning.
 strict: true
 
-templates:
+files:
   - dest: /etc/NAME.conf
     # Or `source: NAME.conf.j2`, a file beside this one.
     inline: |
       # Written by etcd's hook NAME; changes are overwritten.
-      {%- for service in ls('/services') if service.value is backend %}
-      server {{ service.value }}
-      {%- else %}
-      # no service
-      {%- endfor %}
-    mode: "0644"
+      port = {{ get('/config/NAME/port', 8080) }}
+    # Private, because keys may be secret. Add `owner` if the service does not read the file as root.
+    mode: "0600"
     # Runs before the file is replaced; if it fails, the old one is kept.
     # check: [/usr/sbin/NAME, --check, "{{path}}"]
 
-# Runs once after the file has changed. After a failure it retries until it succeeds.
-# command: [systemctl, reload, NAME.service]
+# A file that this hook has created is removed when it leaves `files`.
+prune: true
 
-# Repeated after the command until it passes, for up to `timeout` seconds. If it does not, the last good files return.
-# verify: curl -fs localhost:8080/health
-# timeout: 30
-# on-failure: rollback
+# Runs once after a file has changed. The announcements of `services` are withdrawn meanwhile.
+command: [systemctl, restart, "NAME.service"]
+services: ["NAME"]
+timeout: 60
+
+# Repeated after the command until it passes, for up to `verify-timeout` seconds. If it does not, the last good files return.
+# A request is a better test: curl -fs localhost:8080/health
+verify: [systemctl, is-active, --quiet, "NAME.service"]
+verify-timeout: 15
+on-failure: rollback
 
 # Hosts with this hook take turns, and the first failure halts the change for the others.
-# rollout: {at-once: 1}
+# Remove this and `on-failure` for a load balancer, which must follow /services at once.
+rollout: {at-once: 1}
+# For a service with a quorum:
+# min-healthy: majority
 
 # Changes are gathered until there was none for `min` seconds, and for at most `max` seconds.
 wait: {min: 1, max: 10}
 
-# To run a command for each change instead, remove `strict`, `templates` and `wait`; the change is in its environment:
+# To run a command for each change instead, keep only `key` and `api`; the change is in its environment:
 # command: [/usr/local/bin/changed]     # ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE
 "#;
 
@@ -122,9 +128,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_new_file_is_valid() {
+    fn the_new_file_is_valid_and_safe() {
         let hook = crate::agent::hook::parse(&TEXT.replace("NAME", "proxy")).expect("it is valid");
         assert!(hook.is_by_state());
         assert!(hook.files.is_strict);
+        assert!(hook.rolls_back && hook.verify.is_some());
+        assert_eq!(hook.at_once, Some(1));
+        assert_eq!(hook.turn.services, Some(vec!["proxy".to_owned()]));
+        assert_eq!(hook.templates[0].mode, Some(0o600));
+        assert!(hook.list_warnings().is_empty());
     }
 }

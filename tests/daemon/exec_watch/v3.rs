@@ -263,7 +263,7 @@ fn exec_watch_and_the_tools_take_the_api() {
     site.ctl("hook new --api v3 --dir hooks.d n");
     assert!(
         site.ctl("hook list --dir hooks.d")
-            .contains("n     v3:/services")
+            .contains("n     v3:/config/n")
     );
     for (text, error) in [
         ("api: 3\nkey: /a", "2: error: `api`: expected v2 or v3"),

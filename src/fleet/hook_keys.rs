@@ -92,6 +92,9 @@ pub(crate) struct HookGroup {
     /// send none.
     #[serde(default)]
     pub(crate) fleet_hooks: Vec<OrderedHook>,
+    /// The cluster version. Members before 0.5.0 send none.
+    #[serde(default)]
+    pub(crate) cluster_version: Option<u32>,
 }
 
 /// A host that loads hooks from the key prefix of a [`HookGroup`].
@@ -120,6 +123,9 @@ pub(crate) struct GroupHost {
     /// rights, and from members before 0.5.0.
     #[serde(default)]
     pub(crate) denied: Option<Vec<HostRight>>,
+    /// The host's [`HookSource::schema`].
+    #[serde(default)]
+    pub(crate) schema: u32,
 }
 
 /// A right that a hook needs on its hosts.

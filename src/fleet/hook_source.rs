@@ -8,6 +8,9 @@ use crate::api::Api;
 /// list the loader under this name, as if it were a hook.
 pub(crate) const SOURCE_NAME: &str = "hooks-from";
 
+/// The version of the hook settings that this release knows. Raise it in a release that adds one.
+pub(crate) const HOOK_SCHEMA: u32 = 1;
+
 /// A host's report on loading hooks from cluster keys (the `hooks-from` setting).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -22,6 +25,8 @@ pub(crate) struct HookSource {
     pub(crate) fault: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) rejected: Vec<RejectedHook>,
+    /// The [`HOOK_SCHEMA`] of the hook service. It is 0 before release 0.5.0.
+    pub(crate) schema: u32,
 }
 
 /// A key whose current value is a hook definition that a host refuses to run.

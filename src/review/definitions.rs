@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::Checker;
 use super::finding::{Finding, Place, Severity, join_names, parse_line};
-use crate::agent::hook::{Hook, list_template_nodes, parse_key_hook};
+use crate::agent::hook::{Hook, find_item_node, parse_key_hook};
 use crate::api::Api;
 use crate::fleet::history::KeyDiff;
 use crate::fleet::hook_keys::{GroupHost, HookGroup, hide_details, to_hook_name};
@@ -33,7 +33,7 @@ pub(super) struct Definition {
     pub(super) key: String,
     pub(super) hook: Hook,
     text: String,
-    mapping: Node,
+    mapping: Option<Node>,
 }
 
 /// The reason why a value is not a hook. It may quote the value.
@@ -52,11 +52,27 @@ impl Definition {
             key: key.to_owned(),
             hook,
             text,
-            mapping,
+            mapping: Some(mapping),
         })
     }
 
-    /// Returns the place of a setting of the hook, or of its template with the index `template`.
+    /// Wraps a hook whose text is not at hand, so that its findings have no lines.
+    pub(super) fn from_hook(hook: Hook) -> Self {
+        let key = hook.source.as_ref().map(|source| source.key.clone());
+        Self {
+            key: key.unwrap_or_default(),
+            hook,
+            text: String::new(),
+            mapping: None,
+        }
+    }
+
+    pub(super) fn has_setting(&self, setting: &str) -> bool {
+        self.find_setting(None, setting).is_some()
+    }
+
+    /// Returns the place of a setting of the hook, or of its item with the index `template`. The
+    /// templates come before the other items.
     pub(super) fn locate(&self, template: Option<usize>, setting: &str) -> Place {
         let node = self.find_setting(template, setting);
         Place::new(&self.key, node.map(|node| node.position.line))
@@ -70,9 +86,10 @@ impl Definition {
     }
 
     fn find_setting(&self, template: Option<usize>, setting: &str) -> Option<&Node> {
+        let hook = self.mapping.as_ref()?;
         let mapping = match template {
-            Some(index) => list_template_nodes(&self.mapping).nth(index)?,
-            None => &self.mapping,
+            Some(index) => find_item_node(hook, index)?,
+            None => hook,
         };
         mapping.get(setting)
     }
@@ -166,6 +183,8 @@ impl<'a> Checker<'a> {
             Ok(definition) => {
                 self.check_settings(&definition);
                 self.check_name(change);
+                self.check_releases(change, &definition);
+                self.check_minimum(change, &definition);
                 return Some(Arc::new(definition));
             }
             Err(InvalidHook(reason)) => reason,
@@ -244,7 +263,8 @@ impl<'a> Checker<'a> {
         for name in definition.hook.list_expected_services() {
             let service = name.trim_end_matches(".service");
             // A unit without an announcer is valid too, but hosts do not report their units.
-            if controls_unit(&definition.hook, service) {
+            // `min-healthy` counts only announcements.
+            if controls_unit(&definition.hook, service) && definition.hook.min_healthy.is_none() {
                 continue;
             }
 
@@ -290,10 +310,10 @@ fn list_new_services<'c>(changes: &'c [HookChange<'_>]) -> BTreeSet<(&'c str, &'
     let mut services = BTreeSet::new();
     for change in changes {
         let definitions = change.definition.iter();
-        for template in definitions.flat_map(|definition| &definition.hook.templates) {
-            let file = template.dest.file_name().and_then(|name| name.to_str());
+        for dest in definitions.flat_map(|definition| definition.hook.list_dests()) {
+            let file = dest.file_name().and_then(|name| name.to_str());
             let unit = file.and_then(|name| name.strip_suffix(".service"));
-            if let Some(service) = unit.or(find_announced_service(&template.dest)) {
+            if let Some(service) = unit.or(find_announced_service(dest)) {
                 services.extend(
                     change
                         .hosts
@@ -318,7 +338,7 @@ fn controls_unit(hook: &Hook, name: &str) -> bool {
 
 /// Returns the severity of a hook that a host would reject. Only a trusted host causes a refusal,
 /// because otherwise anyone could block changes by posing as a host.
-fn to_severity(is_trusted: bool) -> Severity {
+pub(super) fn to_severity(is_trusted: bool) -> Severity {
     if is_trusted {
         Severity::Error
     } else {

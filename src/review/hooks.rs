@@ -81,15 +81,27 @@ impl CheckedHook {
             address: host.address.clone(),
             warnings: Vec::new(),
         });
-        let hook = RenderingHook {
-            name: to_hook_name(&change.key).to_owned(),
-            inputs: change.definition.as_ref()?.hook.to_template_inputs()?,
-            hosts: hosts.collect(),
-        };
+        Self::from_definition(
+            to_hook_name(&change.key),
+            change.definition.clone()?,
+            hosts.collect(),
+        )
+    }
 
+    /// Returns a hook that is checked in full, as a new hook is. `None` if no key reaches its files.
+    pub(super) fn from_definition(
+        name: &str,
+        definition: Arc<Definition>,
+        hosts: Vec<RenderingHost>,
+    ) -> Option<Self> {
+        let hook = RenderingHook {
+            name: name.to_owned(),
+            inputs: definition.hook.to_template_inputs()?,
+            hosts,
+        };
         Some(Self {
             is_changed: true,
-            ..Self::new(hook, change.definition.clone())
+            ..Self::new(hook, Some(definition))
         })
     }
 

@@ -34,7 +34,7 @@ impl Checker<'_> {
             owned: self.proposal.wanted.prefixes.clone(),
             ..HookKeys::default()
         };
-        if hook.templates.is_empty() {
+        if hook.templates.is_empty() && hook.inputs.copies.is_empty() {
             return keys;
         }
 

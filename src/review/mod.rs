@@ -2,23 +2,28 @@
 //!
 //! - `definitions` checks the hooks that are stored in keys.
 //! - `order` checks their `after`.
+//! - `support` and `owners` compare those hooks with their hosts, and with each other.
 //! - `hooks` finds the hooks with templates that the change affects.
 //! - `keys` reads their keys, as they would be after the change.
 //! - `templates` compiles and renders their templates.
 //! - `reads` finds the keys that a template names.
-//! - `values` and `vars` check the values that reach the files.
+//! - `values`, `vars`, `copies` and `secrets` check the values that reach the files.
 //! - `rights` compares the hooks with the roles of their hosts.
 //!
 //! This module runs no command, reads no local file or environment variable, and prints nothing. A
 //! finding names keys and lines but no value, and the caller maps it to the user's file.
 
+mod copies;
 mod definitions;
 mod finding;
 mod hooks;
 mod keys;
 mod order;
+mod owners;
 mod reads;
 mod rights;
+mod secrets;
+mod support;
 mod templates;
 mod values;
 mod vars;
@@ -34,6 +39,7 @@ use crate::watched::tree::Tree;
 
 pub(crate) use definitions::HookChange;
 pub(crate) use finding::{Finding, Severity, join_names};
+pub(crate) use secrets::{find_exposed, find_exposed_in_group};
 
 /// The time after which no further rendering is started.
 const RENDERING_MAX: Duration = Duration::from_secs(30);
@@ -93,6 +99,8 @@ pub(crate) async fn review<'a>(
     for hook in &mut hooks {
         let mut keys = checker.read_inputs(hook).await;
         checker.check_values(hook, &keys).await;
+        checker.check_copies(hook, &keys);
+        checker.check_modes(hook, &keys).await;
         let has_valid_vars = checker.check_changed_vars(hook);
         let compiled = checker.compile_templates(hook, &keys).await;
         if has_valid_vars {
@@ -102,6 +110,7 @@ pub(crate) async fn review<'a>(
 
     checker.check_ciphertext(&hooks);
     checker.check_unread_vars(&hooks);
+    checker.check_owners(&changed).await;
     checker.check_rights(&changed, &hooks).await;
 
     checker.findings.sort_by_key(|finding| finding.severity);
@@ -123,17 +132,21 @@ pub(crate) async fn fetch_reported(
     wanted: &WantedKeys,
 ) -> Result<Vec<Finding>, RecordError> {
     let plan = PlannedChange::default();
-    let proposal = Proposal {
-        wanted,
-        plan: &plan,
-        groups: &[],
-        is_secret: false,
-        hides_values: false,
-    };
-
-    let mut checker = Checker::new(client, proposal);
+    let mut checker = Checker::new(client, Proposal::without_groups(wanted, &plan));
     checker.list_affected_hooks(&[]).await?;
     Ok(checker.findings)
+}
+
+impl<'a> Proposal<'a> {
+    fn without_groups(wanted: &'a WantedKeys, plan: &'a PlannedChange) -> Self {
+        Self {
+            wanted,
+            plan,
+            groups: &[],
+            is_secret: false,
+            hides_values: false,
+        }
+    }
 }
 
 impl<'a> Checker<'a> {

@@ -1,11 +1,12 @@
 //! Compares what hooks in keys read and announce with the roles of their hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use super::Checker;
 use super::definitions::{HookChange, find_announced_service};
 use super::finding::{Finding, Place, Severity, join_names};
-use super::hooks::{CheckedHook, CheckedTemplate};
+use super::hooks::CheckedHook;
 use crate::agent::hook::HOST;
 use crate::api::Api;
 use crate::fleet::hook_keys::{HostRight, KeyUse, to_hook_name};
@@ -71,8 +72,34 @@ impl Checker<'_> {
                     rights.push((to_read(key), hook.locate_line(template, Some(line))));
                 }
             }
-            if let Some(right) = find_announcement(hook, template) {
+            if let (Some(file), Some(text)) = (hook.find_file(template), &template.text)
+                && let Some(right) = find_announcement(&file.dest, text)
+            {
                 rights.push((right, definition.locate(index, "dest")));
+            }
+        }
+
+        for copy in hook.list_copies() {
+            let key = copy.source.key.as_str();
+            if !hook.is_changed && !self.is_changed(key) {
+                continue;
+            }
+
+            let usage = if copy.source.is_directory {
+                KeyUse::Watch
+            } else {
+                KeyUse::Read
+            };
+            let right = HostRight::new(usage, hook.inputs.api, key);
+            rights.push((right, definition.locate(copy.index, copy.setting())));
+
+            let dest = copy
+                .index
+                .and_then(|index| definition.hook.list_dests().nth(index));
+            if let (Some(dest), Some(value)) = (dest, self.wanted.get(key))
+                && let Some(right) = find_announcement(dest, &String::from_utf8_lossy(value))
+            {
+                rights.push((right, definition.locate(copy.index, "dest")));
             }
         }
 
@@ -134,10 +161,9 @@ fn list_hook_needs<'h>(change: &'h HookChange<'_>) -> Option<HookNeeds<'h>> {
     })
 }
 
-/// Returns the right that `etcd-announce@.service` needs, if the template has its settings.
-fn find_announcement(hook: &CheckedHook, template: &CheckedTemplate) -> Option<HostRight> {
-    let service = find_announced_service(&hook.find_file(template)?.dest)?;
-    let text = template.text.as_ref()?;
+/// Returns the right that `etcd-announce@.service` needs, if the file `dest` has its settings.
+fn find_announcement(dest: &Path, text: &str) -> Option<HostRight> {
+    let service = find_announced_service(dest)?;
 
     let overrides = ["ETCD_ANNOUNCE_KEY", "ETCD_ANNOUNCE_API", "ETCDCTL_"];
     if overrides
@@ -153,7 +179,8 @@ fn find_announcement(hook: &CheckedHook, template: &CheckedTemplate) -> Option<H
 /// Returns whether `right` is lacking, other than as a part of a watched key that is lacking too.
 fn is_cause(right: &HostRight, lacking: &BTreeSet<HostRight>) -> bool {
     let includes_right = |other: &HostRight| {
-        right.usage == KeyUse::Read
+        right.usage != KeyUse::Write
+            && other != right
             && other.usage == KeyUse::Watch
             && is_within(&right.key, &other.key)
     };

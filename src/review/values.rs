@@ -1,4 +1,4 @@
-//! Finds values that would reach a file encrypted, damaged or unprotected.
+//! Finds values that would reach a file encrypted or damaged.
 
 use std::collections::BTreeSet;
 
@@ -8,12 +8,6 @@ use super::hooks::{CheckedHook, CheckedTemplate};
 use super::keys::HookKeys;
 use super::vars::{list_variables, list_vars_keys};
 use crate::api::Api;
-use crate::watched::tree::{clean, is_within};
-
-/// The customary prefix of secrets. It counts without a mark, which only a key's readers can see.
-const SECRETS: &str = "/secrets";
-
-const READABLE_BY_OTHERS: u32 = 0o004;
 
 impl Checker<'_> {
     /// Warns of encrypted values that are new, or new to a hook.
@@ -39,31 +33,46 @@ impl Checker<'_> {
         // A local hook may have further templates, which could read any of its keys.
         if hook.definition.is_none() && !hook.is_guessed && hook.inputs.api == Api::V2 {
             for (&key, &value) in &self.changes {
-                if hook.watches(key) && value.is_some_and(|value| str::from_utf8(value).is_err()) {
+                let is_copied = hook.inputs.copies.iter().any(|copy| copy.has_key(key));
+                if hook.watches(key)
+                    && !is_copied
+                    && value.is_some_and(|value| str::from_utf8(value).is_err())
+                {
                     self.findings.push(describe_damage(hook, key));
                 }
             }
         }
 
+        for (template, sources) in self.list_new_sources(hook, keys) {
+            self.check_encoding(hook, template, &sources, keys);
+            if sources.contains(template.key.as_str()) {
+                self.check_comment(hook, template).await;
+            }
+        }
+    }
+
+    /// Lists each template with the keys whose values the change may bring into its output.
+    pub(super) fn list_new_sources<'k>(
+        &self,
+        hook: &'k CheckedHook,
+        keys: &'k HookKeys,
+    ) -> Vec<(&'k CheckedTemplate, BTreeSet<&'k str>)> {
         let mut variables = Vec::new();
         for key in list_vars_keys(hook) {
-            if let Some(document) = keys.values.get(&key) {
-                variables.push((key, list_variables(document)));
+            if let Some((key, document)) = keys.values.get_key_value(&key) {
+                variables.push((key.as_str(), list_variables(document)));
             }
         }
 
+        let mut templates = Vec::new();
         for template in &hook.templates {
             let mut sources = list_sources(hook, template, keys, &variables);
             if !hook.is_changed && !self.is_changed(&template.key) {
                 sources.retain(|key| self.is_changed(key));
             }
-
-            self.check_encoding(hook, template, &sources, keys);
-            self.check_mode(hook, template, &sources, keys).await;
-            if sources.contains(template.key.as_str()) {
-                self.check_comment(hook, template).await;
-            }
+            templates.push((template, sources));
         }
+        templates
     }
 
     /// Warns of bytes that the v2 API replaces. With v3 keys, the rendering fails instead.
@@ -93,44 +102,6 @@ impl Checker<'_> {
         }
     }
 
-    /// Warns if the template writes a secret to a world-readable file.
-    async fn check_mode(
-        &mut self,
-        hook: &CheckedHook,
-        template: &CheckedTemplate,
-        sources: &BTreeSet<&str>,
-        keys: &HookKeys,
-    ) {
-        let Some(file) = hook.find_file(template) else {
-            return;
-        };
-        let (setting, reason) = match file.mode {
-            Some(mode) if mode & READABLE_BY_OTHERS == 0 => return,
-            Some(_) => ("mode", "is world-readable"),
-            None => ("dest", "is world-readable if the hook creates it"),
-        };
-
-        for &key in sources {
-            let is_public = keys
-                .values
-                .get(key)
-                .is_some_and(|value| is_public_pem(value));
-            if is_public || !self.counts_as_secret(key).await {
-                continue;
-            }
-
-            let text = format!(
-                "{} gets the secret {key}, and {reason}; set `mode: \"0600\"`, or \"0640\" with an `owner`",
-                file.dest.display()
-            );
-            let finding = Finding::warning(text)
-                .at(hook.locate_setting(Some(template.index), setting))
-                .at(hook.locate_line(template, None))
-                .at(Place::new(key, None));
-            return self.add(finding.with_origin(&hook.describe()));
-        }
-    }
-
     /// Warns of a secret that serves as its own template, and has what Jinja takes for a comment.
     async fn check_comment(&mut self, hook: &CheckedHook, template: &CheckedTemplate) {
         let key = &template.key;
@@ -143,17 +114,13 @@ impl Checker<'_> {
         if has_comment && is_plain_value && self.counts_as_secret(key).await {
             let text = format!(
                 "the secret {key} would not arrive unchanged, because `source-key` reads it as a template; \
-                 use `inline: \"{{{{ get('{key}') | safe }}}}\"`"
+                 use `copy: {key}` in `files`"
             );
             let finding = Finding::warning(text)
                 .at(hook.locate_setting(Some(template.index), "source-key"))
                 .at(Place::new(key, None));
             self.add(finding.with_origin(&hook.describe()));
         }
-    }
-
-    async fn counts_as_secret(&mut self, key: &str) -> bool {
-        is_within(&clean(key), SECRETS) || self.is_secret(key).await == Some(true)
     }
 }
 
@@ -163,7 +130,7 @@ fn list_sources<'k>(
     hook: &CheckedHook,
     template: &'k CheckedTemplate,
     keys: &'k HookKeys,
-    variables: &'k [(String, Vec<String>)],
+    variables: &[(&'k str, Vec<String>)],
 ) -> BTreeSet<&'k str> {
     let reads = &template.reads;
     let mut sources = BTreeSet::from([template.key.as_str()]);
@@ -182,7 +149,7 @@ fn list_sources<'k>(
 
     for (key, names) in variables {
         if names.iter().any(|name| reads.tokens.contains(name)) {
-            sources.insert(key.as_str());
+            sources.insert(*key);
         }
     }
     sources
@@ -190,7 +157,7 @@ fn list_sources<'k>(
 
 fn describe_damage(hook: &CheckedHook, key: &str) -> Finding {
     let text = format!(
-        "the value of {key} is not UTF-8, so a template would damage it; store it as Base64, and decode it in the hook's command"
+        "the value of {key} is not UTF-8, so a template would damage it; use `copy: {key}` in `files`"
     );
     Finding::warning(text)
         .at(Place::new(key, None))
@@ -211,15 +178,6 @@ fn find_ciphertext(value: &[u8]) -> Option<(usize, &'static str)> {
         }
     }
     None
-}
-
-/// Returns whether a value has only certificates or public keys, which often share a secret prefix
-/// with their private key.
-fn is_public_pem(value: &[u8]) -> bool {
-    let text = String::from_utf8_lossy(value);
-    let mut blocks = text.split("-----BEGIN ").skip(1);
-    text.starts_with("-----BEGIN ")
-        && blocks.all(|block| block.starts_with("CERTIFICATE") || block.starts_with("PUBLIC KEY"))
 }
 
 #[cfg(test)]
@@ -246,15 +204,5 @@ mod tests {
         ] {
             assert_eq!(find_ciphertext(text.as_bytes()), expected, "{text}");
         }
-    }
-
-    #[test]
-    fn a_bundle_with_a_private_key_is_not_public() {
-        let certificate = "-----BEGIN CERTIFICATE-----\nYQ==\n-----END CERTIFICATE-----\n";
-        let bundle = format!("{certificate}-----BEGIN EC PRIVATE KEY-----\n");
-
-        assert!(is_public_pem(certificate.repeat(2).as_bytes()));
-        assert!(!is_public_pem(bundle.as_bytes()));
-        assert!(!is_public_pem(b"password"));
     }
 }

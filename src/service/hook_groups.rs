@@ -48,6 +48,7 @@ impl Service {
                 .or_insert_with(|| list_ordered_hooks(&store, caller, reports, api));
             groups.push(HookGroup {
                 fleet_hooks: hooks.iter().cloned().collect(),
+                cluster_version: Some(store.version().0),
                 trusts_caller: store.can_prove(caller),
                 // Check the guest role only for v2, because an anonymous v3 caller has no role.
                 is_open_to_guests: !rules.enabled || api == Api::V2 && may_write(GUEST),
@@ -115,6 +116,7 @@ fn group_hosts(
                 hook_keys: hook_keys.cloned().collect(),
                 service_names: Some(list_service_names(&report.items.services)),
                 denied: denied.clone(),
+                schema: source.schema,
             };
             groups.entry((source.api, prefix)).or_default().push(host);
         }

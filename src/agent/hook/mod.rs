@@ -91,7 +91,7 @@ pub(crate) use schema::file::from_node;
 pub(crate) use schema::key_hook::parse_key_hook;
 pub(crate) use schema::keys::{FILE_ITEM_KEYS, HOOK_KEYS, HookKey, Shape, TEMPLATE_ITEM_KEYS};
 pub(crate) use schema::opt_in::{OPT_IN_FILE, parse_opt_in, read_opt_in};
-pub(crate) use schema::path_item::list_template_nodes;
+pub(crate) use schema::path_item::{PathKind, find_item_node};
 pub(crate) use schema::settings::HOST;
 pub(crate) use schema::stored::read_key_hooks;
 pub(crate) use schema::template::{Syntax, Template, TemplateText};

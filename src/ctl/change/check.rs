@@ -57,7 +57,7 @@ pub(super) async fn check_change(
     let unused = UnusedHooks::find(session, &keys.wanted, &plan, report).await?;
 
     let mut warnings = ShownWarnings::default();
-    findings.retain(|finding| warnings.0.insert(finding.text.clone()));
+    findings.retain(|finding| warnings.insert(finding));
     report_findings(&findings, keys, report)?;
 
     let has_warnings = findings
@@ -80,13 +80,21 @@ pub(super) async fn check_change(
 }
 
 impl ShownWarnings {
+    /// Records a finding, and returns whether it is new.
+    fn insert(&mut self, finding: &Finding) -> bool {
+        // A host reports the warnings about a hook's settings too, without the hook's key in front.
+        let is_repeated = finding.severity == Severity::Existing
+            && self.0.iter().any(|shown| shown.ends_with(&finding.text));
+        !is_repeated && self.0.insert(finding.text.clone())
+    }
+
     /// Prints any new warnings that hosts have reported. Call this after the change is applied,
     /// because only its host can check a local template.
     pub(super) async fn print_new(mut self, session: &Session, keys: &LoadedKeys<'_>) {
         // Ignore errors, because a failure to fetch warnings must not change the exit status.
         let findings = Box::pin(fetch_reported(&session.client, &keys.wanted)).await;
         for finding in findings.unwrap_or_default() {
-            if self.0.insert(finding.text.clone()) {
+            if self.insert(&finding) {
                 print_warning(&finding, keys);
             }
         }

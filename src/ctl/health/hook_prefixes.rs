@@ -1,15 +1,23 @@
-//! The check of `doctor` that neither guests nor workers can write the hooks that hosts take from keys.
+//! The checks of `doctor` for hooks in keys: who may write them, and whether they expose a secret.
 
 use super::finding::{Finding, Level, finding};
 use crate::ctl::rollout::explain::to_line;
 use crate::ctl::session::Session;
 use crate::fleet::hook_keys::{HookGroup, SOURCE_NAME};
+use crate::review::find_exposed_in_group;
 use crate::util::plural::counted;
 
 /// Names the prefixes of hooks that the wrong callers may write. A fleet without `hooks-from` gives no finding.
 pub(super) async fn diagnose(session: &Session) -> Vec<Finding> {
     match session.client.fetch_hook_groups().await {
-        Ok(groups) => groups.iter().flat_map(check_writers).collect(),
+        Ok(groups) => {
+            let mut findings = Vec::new();
+            for group in &groups {
+                findings.extend(check_writers(group));
+                findings.extend(check_secrets(session, group).await);
+            }
+            findings
+        }
         Err(error) => {
             let text = "the permissions for hooks in keys were not checked";
             vec![finding(
@@ -20,6 +28,18 @@ pub(super) async fn diagnose(session: &Session) -> Vec<Finding> {
             )]
         }
     }
+}
+
+async fn check_secrets(session: &Session, group: &HookGroup) -> Vec<Finding> {
+    // Keep the bodies out of `--debug`, because this reads the hooks' keys.
+    let client = session.with_secrecy(true).client;
+
+    let mut findings = Vec::new();
+    for exposed in Box::pin(find_exposed_in_group(&client, group)).await {
+        let text = format!("{}: {}", exposed.origin.unwrap_or_default(), exposed.text);
+        findings.push(finding(Level::Warning, SOURCE_NAME, to_line(&text), ""));
+    }
+    findings
 }
 
 fn check_writers(group: &HookGroup) -> Vec<Finding> {

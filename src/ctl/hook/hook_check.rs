@@ -17,6 +17,7 @@ use crate::ctl::session::{self, Session};
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, GlobalOptions};
 use crate::fleet::rollout::order::OrderGraph;
+use crate::review::find_exposed;
 
 /// Validates the hook files. If a member is reachable, also renders their templates from the
 /// current keys. With `must_render`, being unable to read the keys is an error.
@@ -131,8 +132,8 @@ async fn render_each(
     plans: &[StatePlan],
     errors: &mut Vec<String>,
 ) -> Vec<String> {
-    let client = match open(global, plans).await {
-        Ok(session) => session.client,
+    let session = match open(global, plans).await {
+        Ok(session) => session,
         Err(exit) => {
             for plan in plans {
                 print_guesses(global, plan).await;
@@ -144,8 +145,8 @@ async fn render_each(
     let mut previewer = Previewer::default();
     let mut skipped = Vec::new();
     for plan in plans {
-        match previewer.preview(plan, &client, print_once).await {
-            Ok(Ok(_)) => {}
+        match previewer.preview(plan, &session.client, print_once).await {
+            Ok(Ok(_)) => warn_of_exposed_secrets(&session, plan).await,
             Ok(Err(error)) => errors.push(format!("{}: error: {error}", plan.name)),
             Err(error) => {
                 print_guesses(global, plan).await;
@@ -154,6 +155,13 @@ async fn render_each(
         }
     }
     skipped
+}
+
+async fn warn_of_exposed_secrets(session: &Session, plan: &StatePlan) {
+    let client = session.with_secrecy(true).client;
+    for exposed in Box::pin(find_exposed(&client, &plan.name, plan.to_effective_hook())).await {
+        warn(plan, &[exposed.text]);
+    }
 }
 
 /// Prints likely type errors in a hook's templates. Used when the templates cannot be rendered

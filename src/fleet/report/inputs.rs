@@ -26,6 +26,27 @@ pub(crate) struct TemplateInputs {
     pub(crate) templates: Vec<StoredTemplate>,
     /// Whether the hook sets environment variables, which a template may read.
     pub(crate) has_environment: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) copies: Vec<CopySource>,
+}
+
+/// The key of a `copy`, or the prefix of a `copy-dir`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct CopySource {
+    pub(crate) key: String,
+    pub(crate) is_directory: bool,
+}
+
+impl CopySource {
+    /// Returns whether the value of `key` is copied to a file.
+    pub(crate) fn has_key(&self, key: &str) -> bool {
+        if !self.is_directory {
+            return key == self.key;
+        }
+        let rest = key.strip_prefix(self.key.trim_end_matches('/'));
+        rest.is_some_and(|rest| rest.starts_with('/'))
+    }
 }
 
 /// A template whose text is stored in a key, as configured with `source-key`.

@@ -23,6 +23,7 @@
 mod commands;
 mod deploy;
 mod edits;
+mod effective;
 pub(super) mod keys;
 mod link;
 mod loading;

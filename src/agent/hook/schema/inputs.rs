@@ -4,14 +4,16 @@
 //! This module does no I/O.
 
 use super::file::Hook;
+use super::path_item::{PathItem, PathKind};
 use super::template::{Syntax, TemplateText};
-use crate::fleet::report::inputs::{StoredTemplate, TemplateInputs};
+use crate::fleet::report::inputs::{CopySource, StoredTemplate, TemplateInputs};
 
 impl Hook {
     /// Returns the settings that a client such as `etcdctl diff` needs to render the hook's
-    /// templates, or `None` if the hook has no templates.
+    /// templates, or `None` if the hook has neither templates nor copies.
     pub(crate) fn to_template_inputs(&self) -> Option<TemplateInputs> {
-        if self.templates.is_empty() {
+        let copies = Vec::from_iter(self.paths.iter().filter_map(PathItem::to_copy_source));
+        if self.templates.is_empty() && copies.is_empty() {
             return None;
         }
 
@@ -35,6 +37,19 @@ impl Hook {
             is_strict: self.files.is_strict,
             templates,
             has_environment: !self.environment.is_empty(),
+            copies,
+        })
+    }
+}
+
+impl PathItem {
+    pub(crate) fn to_copy_source(&self) -> Option<CopySource> {
+        let (PathKind::Copy(key) | PathKind::CopyDir(key)) = &self.kind else {
+            return None;
+        };
+        Some(CopySource {
+            key: key.clone(),
+            is_directory: matches!(self.kind, PathKind::CopyDir(_)),
         })
     }
 }

@@ -99,6 +99,12 @@ pub(crate) fn list_template_nodes(hook: &Node) -> impl Iterator<Item = &Node> {
     list_item_nodes(hook).filter(|item| is_template(item))
 }
 
+/// Returns the YAML mapping of the item that has this position in `Hook::list_dests`.
+pub(crate) fn find_item_node(hook: &Node, index: usize) -> Option<&Node> {
+    let paths = list_item_nodes(hook).filter(|item| !is_template(item));
+    list_template_nodes(hook).chain(paths).nth(index)
+}
+
 /// Returns the YAML mappings of all items in a hook's `templates` and `files`.
 pub(super) fn list_item_nodes(hook: &Node) -> impl Iterator<Item = &Node> {
     let lists = hook.get("templates").into_iter().chain(hook.get("files"));

@@ -1,11 +1,12 @@
 //! Finds likely mistakes in a hook file that is otherwise valid. This module does no I/O.
 
 use super::file::Hook;
+use super::path_item::{PathItem, PathKind};
 use super::settings::HOST;
 
 /// A warning about one setting of a hook. Its text quotes no value.
 pub(crate) struct SettingWarning {
-    /// The index of the template that has the setting, or `None` for a setting of the hook.
+    /// The position of the item in [`Hook::list_dests`], or `None` for a setting of the hook.
     pub(crate) template: Option<usize>,
     pub(crate) setting: &'static str,
     pub(crate) text: String,
@@ -20,6 +21,13 @@ impl Hook {
     pub(crate) fn list_warnings(&self) -> Vec<String> {
         let warnings = self.list_setting_warnings().into_iter();
         warnings.map(|warning| warning.text).collect()
+    }
+
+    /// Returns the warnings that a host reports to the cluster, where `doctor` finds them.
+    pub(crate) fn list_reported_warnings(&self) -> Vec<String> {
+        let mut warnings = self.list_warnings();
+        warnings.retain(|text| !self.warnings.iter().any(|parsed| parsed == text));
+        warnings
     }
 
     /// Returns all warnings about the hook, each with its setting.
@@ -37,11 +45,13 @@ impl Hook {
             add(None, "key", Some(text.to_owned()));
         }
         add(None, "verify", self.warn_of_missing_guards());
+        add(None, "min-healthy", self.warn_of_useless_minimum());
 
         let variables = Vec::from_iter(self.environment.iter().map(|(_, value)| value.clone()));
         for (setting, name, words) in [
             ("command", "`command`", Some(&self.words)),
             ("verify", "`verify`", self.verify.as_ref()),
+            ("prepare", "`prepare`", self.prepare.as_ref()),
             ("check", "the hook-level `check`", self.files.check.as_ref()),
             ("environment", "`environment`", Some(&variables)),
         ] {
@@ -49,9 +59,23 @@ impl Hook {
             add(None, setting, self.warn_of_placeholder(name, &line));
         }
 
-        for (index, template) in self.templates.iter().enumerate() {
-            let name = |setting: &str| format!("the `{setting}` of template {}", index + 1);
-            if let Some(check) = &template.check {
+        let templates = self
+            .templates
+            .iter()
+            .map(|item| (&item.dest, &item.owner, &item.check, &item.check_dir));
+        let paths = self
+            .paths
+            .iter()
+            .map(|item| (&item.dest, &item.owner, &item.check, &item.check_dir));
+        for (index, (dest, owner, check, check_dir)) in templates.chain(paths).enumerate() {
+            let path = index
+                .checked_sub(self.templates.len())
+                .map(|at| &self.paths[at]);
+            let name = |setting: &str| match path {
+                Some(_) => format!("the `{setting}` of an item in `files`"),
+                None => format!("the `{setting}` of template {}", index + 1),
+            };
+            if let Some(check) = check {
                 let line = check.command("FILE").join(" ");
                 add(
                     Some(index),
@@ -61,12 +85,13 @@ impl Hook {
             }
 
             for (setting, value) in [
-                ("dest", template.dest.to_str()),
+                ("dest", dest.to_str()),
                 (
                     "check-dir",
-                    template.check_dir.as_ref().and_then(|path| path.to_str()),
+                    check_dir.as_ref().and_then(|path| path.to_str()),
                 ),
-                ("owner", template.owner.as_deref()),
+                ("owner", owner.as_deref()),
+                ("link", path.and_then(to_link_target)),
             ] {
                 if value.is_some_and(has_variable) {
                     let text = format!(
@@ -108,6 +133,14 @@ impl Hook {
         Some(format!("a change that fails `verify` {harm}; add {remedy}"))
     }
 
+    fn warn_of_useless_minimum(&self) -> Option<String> {
+        let has_no_services = self.turn.services.as_ref().is_some_and(Vec::is_empty);
+        if self.min_healthy.is_none() || !has_no_services {
+            return None;
+        }
+        Some("`min-healthy` protects nothing with `services: []`; name the service".to_owned())
+    }
+
     /// Warns of a placeholder that nothing replaces in `line`, which is the setting `name`.
     fn warn_of_placeholder(&self, name: &str, line: &str) -> Option<String> {
         if line.replace(' ', "").contains("{{path}}") {
@@ -145,13 +178,18 @@ impl Hook {
 
         let writes_unit = |name: &str| {
             let unit = format!("{}.service", name.trim_end_matches(".service"));
-            self.templates
-                .iter()
-                .any(|template| template.dest.ends_with(&unit))
+            self.list_dests().any(|dest| dest.ends_with(&unit))
         };
         let names = self.turn.services.iter().flatten();
         names.filter(|name| !writes_unit(name)).cloned().collect()
     }
+}
+
+fn to_link_target(item: &PathItem) -> Option<&str> {
+    let PathKind::Link(target) = &item.kind else {
+        return None;
+    };
+    target.to_str()
 }
 
 /// Returns whether a command has a tag of Jinja, rather than of Go as in `docker ps --format`.
@@ -227,6 +265,23 @@ mod tests {
             ("dest: /a@.service, check: 't {{ path }}'", ""),
         ] {
             assert_eq!(list_settings("/a", file, ""), expected, "{file}");
+        }
+    }
+
+    #[test]
+    fn other_paths_and_prepare_have_no_placeholders() {
+        for (rest, expected) in [
+            ("prepare: fetch {{ version }}", "prepare"),
+            ("files: [{dest: '/${host}', directory: true}]", "dest"),
+            ("files: [{dest: /b, link: /srv/$VERSION}]", "link"),
+            (
+                "files: [{dest: /b, copy: /a/b, check: 't {{ x }}'}]",
+                "check",
+            ),
+            ("files: [{dest: /b, copy: /a/b, check: 't {{path}}'}]", ""),
+        ] {
+            let rest = format!("rollout: {{at-once: 1}}\n{rest}");
+            assert_eq!(list_settings("/a", "dest: /a", &rest), expected, "{rest}");
         }
     }
 

@@ -27,6 +27,7 @@ use super::status::{self, Hold};
 use super::{PrintLine, hold, sleep_until};
 use crate::client::{Client, HookKeysError};
 use crate::fleet::hook_keys::{HookPrefixes, HookSource, Rejection, SOURCE_NAME, to_hook_name};
+use crate::fleet::hook_source::HOOK_SCHEMA;
 
 /// The interval for rechecking a local problem that blocks a hook, such as a missing user or a full disk.
 const RECHECK_AFTER: Duration = Duration::from_secs(2);
@@ -334,6 +335,7 @@ impl KeyHooks {
         let HookPrefixes { api, prefixes } = self.prefixes.clone().unwrap_or_default();
         let labels = Vec::from_iter(prefixes.iter().map(|prefix| api.label(prefix)));
         let source = HookSource {
+            schema: HOOK_SCHEMA,
             api,
             prefixes,
             index: if is_settled {

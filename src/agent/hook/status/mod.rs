@@ -86,6 +86,9 @@ pub(crate) struct HookStatus {
     /// Warnings about names in the hook's `services` setting that matched no service during its last rollout turn.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) unknown_services: Vec<String>,
+    /// Warnings about unsafe or ineffective settings in the hook's definition.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) setting_warnings: Vec<String>,
     /// The number of v3 keys that the hook skips because of their names, for example names that are
     /// not UTF-8.
     pub(crate) omitted_keys: usize,

@@ -34,6 +34,7 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
         // `etcdctl apply` prints these warnings for the hooks that a change affects.
         let mut notices = hook.notices.clone();
         notices.warnings.extend_from_slice(&hook.unknown_services);
+        notices.warnings.extend_from_slice(&hook.setting_warnings);
 
         let item = Item {
             index: hook.index,

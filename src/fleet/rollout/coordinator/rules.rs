@@ -4,8 +4,10 @@
 /// A rollout safety rule. Code that enforces a rule calls [`Rule::applies`], so searching for the variant finds that code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// Rule 1: the last healthy instance of a redundant service stays up, or its `min-healthy`.
+    /// Rule 1: the last healthy instance of a redundant service stays up.
     LastInstance,
+    /// Rule 1 for a service with `min-healthy`: that many instances stay up.
+    MinHealthy,
     /// Rule 2: hosts whose services are already down take their turns first. A failure on such a
     /// host is not blamed on the change.
     DownHostsFirst,

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use super::disruption::{Disruption, Hook};
 use super::safety::Safety;
 use crate::fleet::rollout::coordinator::redundancy::Member;
+use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{FleetState, Participant};
 
@@ -105,7 +106,7 @@ impl<'a> Safety<'a> {
         let expected = known.len() + lacking.len().max(unknown.count());
 
         let required = settings.min_healthy?.to_count(expected);
-        if required <= 1 {
+        if required <= 1 || !Rule::MinHealthy.applies() {
             return None;
         }
         Some(Minimum {

@@ -67,7 +67,7 @@ const SITUATIONS: &[&str] = &[
     "wait: set aside",
 ];
 
-fn read_number(variable: &str) -> Option<u64> {
+pub(super) fn read_number(variable: &str) -> Option<u64> {
     Some(std::env::var(variable).ok()?.parse().expect("a number"))
 }
 

@@ -3,7 +3,7 @@
 use super::keys::KEYS_PER_HOOK;
 use super::{Millis, Random, SECOND};
 use crate::api::Api;
-use crate::fleet::rollout::{Group, View};
+use crate::fleet::rollout::{Group, MinHealthy, View};
 
 /// The effect of a value or of a hook file on a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,6 +64,7 @@ pub(super) struct Deployment {
     /// The version of a local hook's command. All versions work alike.
     pub(super) command: usize,
     pub(super) at_once: u32,
+    pub(super) min_healthy: Option<MinHealthy>,
     pub(super) has_verify: bool,
     pub(super) rolls_back: bool,
     pub(super) healthy_for: Option<Millis>,
@@ -139,6 +140,7 @@ impl Deployment {
             unused_key: random.permille(300).then_some(1),
             is_from_key: false,
             command: 0,
+            min_healthy: None,
             at_once: *random.pick(&[1, 1, 2, 3]),
             // No announcer shows the failure of a replica, or of a hook without a service.
             has_verify: random.permille(700) || matches!(service, None | Some(Service::Database)),

@@ -23,8 +23,8 @@ impl World {
             return self.apply_lone_change();
         }
 
-        let can_spare_host =
-            self.hosts.len() > 2 && self.deployments[0].service == Some(Service::Web);
+        let can_spare_host = self.hosts.len() > self.count_required(0) + 1
+            && self.deployments[0].service == Some(Service::Web);
         if can_spare_host && self.random.permille(250) {
             self.change_beside_faulty_host()?;
             self.await_outcomes()?;

@@ -269,6 +269,7 @@ impl World {
         let facts = HookFacts {
             keys: self.deployments[hook.deployment].list_watched_keys(),
             file: hook.wanted.file.number.to_string() + &self.digest_local_command(id),
+            min_healthy: self.deployments[hook.deployment].min_healthy,
             has_never_passed: hook.good.is_none(),
             affected: self.names_services(id).then(|| Vec::from_iter(names)),
             ..HookFacts::default()

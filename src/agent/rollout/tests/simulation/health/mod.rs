@@ -21,6 +21,7 @@ mod hosts;
 mod keys;
 mod plain_hooks;
 mod progress;
+mod quorum;
 mod reports;
 mod services;
 mod trace;

@@ -276,7 +276,10 @@ impl World {
     /// which may be the last instance.
     pub(crate) fn may_need_override(&self, hook: usize) -> bool {
         let is_up = |id: usize| self.instances[id].is_working && !self.is_kept_out(id);
-        let is_last = |id: usize| is_up(id) && !self.peers(id).any(is_up);
+        let is_last = |id: usize| {
+            is_up(id)
+                && self.peers(id).filter(|peer| is_up(*peer)).count() < self.count_required(id)
+        };
         self.hooks[hook].instance.is_some_and(|own| !is_up(own))
             && self.list_affected(hook).into_iter().any(is_last)
     }

@@ -118,6 +118,12 @@ impl World {
                 format!("{action} stops the last instance, {key}"),
             );
         }
+        if self.is_needed_for_minimum(id, grant.time) {
+            self.fail(
+                Promise::KeepsMinimum,
+                format!("{action} stops {key}, which the minimum needs"),
+            );
+        }
 
         if self
             .peers(id)
@@ -142,6 +148,14 @@ impl World {
             && !self
                 .peers(id)
                 .any(|peer| self.serves(peer) || self.could_rely_on(peer, granted))
+    }
+
+    fn is_needed_for_minimum(&self, id: usize, granted: u64) -> bool {
+        let remaining = self
+            .peers(id)
+            .filter(|peer| self.serves(*peer) || self.could_rely_on(*peer, granted));
+        let required = self.count_required(id);
+        required > 1 && remaining.count() < required
     }
 
     fn serves(&self, id: usize) -> bool {

@@ -25,6 +25,8 @@ use crate::fleet::rollout::{Cause, Change, FleetRequest, Response, RolloutStep, 
 pub(super) enum Promise {
     /// No turn and no reboot stops the last working instance of a redundant service. A drain waits or warns.
     KeepsLastInstance,
+    /// No turn and no reboot takes a service below its `min-healthy`.
+    KeepsMinimum,
     /// No instance gets traffic when a turn or a reboot stops it, or before `verify` has passed.
     LosesNoRequest,
     /// A good change passes on a host whose services have no fault.
@@ -201,6 +203,7 @@ impl World {
             {
                 Some("halted") => "wait: halt",
                 Some("last-instance") => "wait: last instance",
+                Some("min-healthy") => "wait: minimum",
                 Some("paused") => "wait: pause",
                 Some("canary") => "wait: canary",
                 Some("lost-service") => "wait: lost service",

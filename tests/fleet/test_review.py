@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from fixture.hook_group import HOOKS, HookGroup
+from fixture.hook_group import HOOKS, OTHER_HOOKS, HookGroup
 from fixture.keys_file import DIFFERENT, PREFIX
 from fixture.processes import wait_for
 
@@ -43,6 +43,9 @@ on-failure: rollback
 rollout: {at-once: 1}
 healthy-for: 0
 wait: {min: 0}
+files:
+  - {dest: SHARED/d, copy: /config/app/value}
+  - {dest: SHARED/e, copy-dir: /config/app/hosts}
 """,
     "vars.yml": "port: 80\nname: web\n",
     "conf.j2": "first\n{{ name }}\n",
@@ -66,6 +69,18 @@ MISTAKES = [
     ("on-failure: rollback", "", "hook.yaml:14", "add `on-failure: rollback`"),
     ("0600", "0644", "hook.yaml:9", "world-readable"),
     ("{{ name }}", "{{ ls('/config/vault')[0].value }}", "hook.yaml:4", "secret /config/vault/password"),
+    ("get('/config/app/value')", "get('/config/app/vaule')", "hook.yaml:12", "vaule"),
+    ('verify: "true"', "verify: curl localhost:{{ port }}", "hook.yaml:14", "braces stay literal"),
+    ("healthy-for: 0", "prepare: fetch {{ port }}", "hook.yaml:18", "braces stay literal in `prepare`"),
+    ("value: one", "value: $ANSIBLE_VAULT;1.1;AES256", "site.yaml:6", "ansible-vault"),
+    ("services: []", "min-healthy: 2", "hook.yaml:15", "no turn or reboot can begin"),
+    ("healthy-for: 0", "min-healthy: majority", "hook.yaml:18", "protects nothing"),
+    ("copy: /config/app/value", "copy: /config/app/vaule", "hook.yaml:21", "has no value"),
+    ("copy: /config/app/value", "copy: /config/app/hosts", "hook.yaml:21", "use `copy-dir`"),
+    ("copy: /config/app/value", "copy: /config/vault/password", "hook.yaml:21", "world-readable"),
+    ("dir: /config/app/hosts", "dir: /config/app/hots", "hook.yaml:22", "has no keys"),
+    ("dir: /config/app/hosts", "dir: /config/vault", "hook.yaml:22", "secret /config/vault/password"),
+    ("SHARED/e", "SHARED/%H", "hook.yaml:22", "placeholder"),
 ]
 
 
@@ -128,6 +143,50 @@ def test_a_change_is_checked_against_the_hooks_of_another_file(programs, process
     other.write_text(f"keys:\n  {HOOKS}:\n    log: '{{key: {PREFIX}, command: date}}'\n")
     line, _ = site.review(other, "--strict", status=REFUSED)
     assert line.startswith(f"other.yaml:2: warning: this removes the hook {HOOKS}/app of checkout/site.yaml")
+
+
+def test_two_hooks_cannot_own_one_path_but_a_path_can_move(programs, processes):
+    site = Site(programs, processes, "v2")
+    site.ctl("apply", site.edit(), "--wait")
+
+    def to_hook(name, **item):
+        return json.dumps({"key": PREFIX, "files": [{"dest": str(site.shared / name), **item}]})
+
+    other = site.file.with_name("other.yaml")
+    for hook in to_hook("a", inline="x"), to_hook("d", absent=True), to_hook("a/below", link="x"):
+        other.write_text(f"keys:\n  {OTHER_HOOKS}:\n    second: '{hook}'\n")
+        [line] = site.review(other)
+        assert line.startswith("other.yaml:3: warning: ") and f"{HOOKS}/app" in line and "both need" in line
+
+    assert site.review(site.edit("app: !file", "renamed: !file")) == []
+
+
+def test_doctor_and_hook_check_warn_of_a_hook_without_safeguards(programs, processes):
+    site = Site(programs, processes, "v2")
+    template = {"dest": str(site.shared / "a"), "inline": "{{ get('/config/vault/password') }}"}
+    unsafe = {"verify": "true", "rollout": None, "on_failure": None, "healthy_for": None}
+    file = site.commit(site.to_hook(key="/config/vault", templates=[template], **unsafe))
+    applied = site.ctl("apply", file, "--wait")
+
+    [host] = site.hosts
+    wait_for(lambda: "fails `verify`" in site.attempt("doctor").stdout, "doctor warns", interval=0.5)
+    checked = host.hook("check", "--dir", host.hook_file.parent)
+    for text in applied, site.attempt("doctor").stdout, checked:
+        assert text.count("reaches all hosts at once, and stays there") == 1, text
+        assert text.count("gets the secret /config/vault/password") == 1 and SECRET not in text, text
+
+
+def test_a_secret_that_looks_like_a_template_needs_a_copy(programs, processes):
+    site = Site(programs, processes, "v2")
+    site.ctl("set", "--secret", "/config/vault/password", stdin="ab{#cd#}ef")
+    item = {"dest": str(site.shared / "a"), "mode": "0600"}
+
+    def review(setting):
+        files = [item | {setting: "/config/vault/password"}]
+        return site.review(site.commit(site.to_hook(key="/config/vault", templates=None, files=files)))
+
+    assert "use `copy: /config/vault/password`" in review("source-key")[0]
+    assert review("copy") == []
 
 
 def test_the_grant_that_a_warning_names_removes_it(programs, processes):

@@ -169,6 +169,9 @@ pub(crate) struct QueueStatus {
     /// 6, or if the status comes from a release that lacks this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) has_lost_service: Option<bool>,
+    /// Whether the cluster has recorded a `min-healthy` for the hook. Members before 0.5.0 drop it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_minimum: bool,
     /// The ID of the restart that the host has yet to report. A new restart also changes `probe`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) restart: Option<String>,

@@ -128,6 +128,7 @@ impl<'a> TurnQueue<'a> {
             last_good: None,
             proven: None,
             has_lost_service: None,
+            has_minimum: false,
             restart: None,
             terms: None,
         }

@@ -131,6 +131,8 @@ impl<'a> Queue<'a> {
             }),
             last_good: None,
             proven: None,
+            has_minimum: hook
+                .is_some_and(|(_, participant)| participant.hook.min_healthy.is_some()),
             restart: hook.and_then(|(_, participant)| participant.owed_restart().cloned()),
             has_lost_service: hook.map(|(_, participant)| participant.is_losing_service()),
             terms: Some(self.find_terms(host, group).unwrap_or_default()),

@@ -7,6 +7,7 @@ mod drift;
 mod edited_verify;
 mod facts;
 mod idle;
+mod minimum;
 mod order;
 mod prepare;
 mod progress;

@@ -314,6 +314,9 @@ impl Guard {
         if response.is_err() {
             client.reload_credentials();
         }
+        if let Ok(response) = &response {
+            self.check_minimum(request, response);
+        }
         self.deployer.responded(response, Instant::now());
     }
 

@@ -54,7 +54,9 @@ def list_allowed_commits(before, jobs):
             continue
 
         # If an earlier job has written the bad part of the file, this job's own change is good, and may stay.
-        earlier = [item for other in jobs[:position] if job.overlaps(other) for item in other.commit.items()]
+        # The change of a cancelled job goes on after that job has ended.
+        ahead = [other for other in jobs[:position] if other.is_cancelled or job.overlaps(other)]
+        earlier = [item for other in ahead for item in other.commit.items()]
         own = {name: revision for name, revision in job.commit.items() if (name, revision) not in earlier}
         if own and not any(revision.defect for revision in own.values()):
             allowed += [commit | own for commit in allowed]

@@ -152,3 +152,14 @@ def test_a_requested_restart_must_reach_each_host_before_the_exit():
     first = make_step("restart")
     assert list_kinds(job, steps=[first, first._replace(instance=W2)]) == []
     assert list_kinds(job, steps=[first, first._replace(instance=W2, time=11)]) == [Anomaly.FALSE_STATUS]
+
+
+def test_a_good_value_may_stay_beside_the_undone_value_of_a_cancelled_job():
+    cancelled, later = FinishedJob(BAD, -15, (OLD, OLD)), FinishedJob(BAD, 5, (OLD, OLD))
+    later.commit["api"] = NEW
+    later.began, later.ended = 11, 20
+    before = {"web": OLD, "api": OLD}
+    assert list_allowed_commits(before, [cancelled, later]) == [before]
+
+    cancelled.is_cancelled = True
+    assert list_allowed_commits(before, [cancelled, later]) == [before, {"web": OLD, "api": NEW}]

@@ -115,6 +115,9 @@ pub(crate) struct GroupHost {
     /// The keys that store the definitions of this host's hooks. Only keys below the prefix of the
     /// enclosing `HookGroup` are listed.
     pub(crate) hook_keys: Vec<String>,
+    /// The host's warnings about the files of removed hooks. Empty for an anonymous caller.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) leftovers: Vec<String>,
     /// The names by which a hook's `services` can refer to this host's announcers. Members before
     /// 0.5.0 send none.
     #[serde(default)]

@@ -1,12 +1,12 @@
 //! Checks the hook definitions that a change adds, edits or removes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 
 use super::Checker;
 use super::finding::{Finding, Place, Severity, join_names, parse_line};
-use crate::agent::hook::{Hook, find_item_node, parse_key_hook};
+use super::leftovers::DroppedPaths;
+use crate::agent::hook::{Hook, find_announced_service, find_item_node, parse_key_hook};
 use crate::api::Api;
 use crate::fleet::history::KeyDiff;
 use crate::fleet::hook_keys::{GroupHost, HookGroup, hide_details, to_hook_name};
@@ -24,6 +24,7 @@ pub(crate) struct HookChange<'a> {
     pub(crate) hosts: Vec<&'a GroupHost>,
     /// The hosts on which a local hook of the same name overrides it.
     pub(crate) shadowed: Vec<&'a GroupHost>,
+    pub(crate) dropped: DroppedPaths,
     /// The new definition, unless it is removed or invalid.
     pub(super) definition: Option<Arc<Definition>>,
 }
@@ -121,6 +122,7 @@ impl<'a> HookChange<'a> {
             diff,
             hosts,
             shadowed,
+            dropped: DroppedPaths::default(),
             definition: None,
         })
     }
@@ -151,6 +153,9 @@ impl<'a> Checker<'a> {
             }
             changes.push(change);
         }
+
+        self.find_dropped_paths(&mut changes);
+        self.check_leftovers();
 
         let services = list_new_services(&changes);
         for change in &changes {
@@ -295,14 +300,6 @@ impl<'a> Checker<'a> {
             self.add(Finding::warning(text).at(definition.locate(None, "services")));
         }
     }
-}
-
-/// Returns the service whose announcer reads its settings from the file `dest`.
-pub(super) fn find_announced_service(dest: &Path) -> Option<&str> {
-    if !dest.parent()?.ends_with("announce.d") {
-        return None;
-    }
-    dest.file_name()?.to_str()?.strip_suffix(".conf")
 }
 
 /// Lists the host and the name of each service whose unit or announcer a changed hook writes.

@@ -8,6 +8,7 @@
 //! - `templates` compiles and renders their templates.
 //! - `reads` finds the keys that a template names.
 //! - `values`, `vars`, `copies` and `secrets` check the values that reach the files.
+//! - `leftovers` names the files that hooks remove or leave behind.
 //! - `rights` compares the hooks with the roles of their hosts.
 //!
 //! This module runs no command, reads no local file or environment variable, and prints nothing. A
@@ -18,6 +19,7 @@ mod definitions;
 mod finding;
 mod hooks;
 mod keys;
+mod leftovers;
 mod order;
 mod owners;
 mod reads;
@@ -132,8 +134,15 @@ pub(crate) async fn fetch_reported(
     wanted: &WantedKeys,
 ) -> Result<Vec<Finding>, RecordError> {
     let plan = PlannedChange::default();
-    let mut checker = Checker::new(client, Proposal::without_groups(wanted, &plan));
+    let groups = client.fetch_hook_groups().await?;
+    let proposal = Proposal {
+        groups: &groups,
+        ..Proposal::without_groups(wanted, &plan)
+    };
+
+    let mut checker = Checker::new(client, proposal);
     checker.list_affected_hooks(&[]).await?;
+    checker.check_leftovers();
     Ok(checker.findings)
 }
 

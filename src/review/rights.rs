@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::Checker;
-use super::definitions::{HookChange, find_announced_service};
+use super::definitions::HookChange;
 use super::finding::{Finding, Place, Severity, join_names};
 use super::hooks::CheckedHook;
-use crate::agent::hook::HOST;
+use crate::agent::hook::{HOST, find_announced_service};
 use crate::api::Api;
 use crate::fleet::hook_keys::{HostRight, KeyUse, to_hook_name};
 use crate::watched::tree::is_within;

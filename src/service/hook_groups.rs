@@ -102,6 +102,16 @@ fn group_hosts(
         let local_hooks = Vec::from_iter(local.map(|hook| hook.name.clone()));
         let loaded = list_hook_keys(&report.items.hooks);
 
+        let loader = report
+            .items
+            .hooks
+            .iter()
+            .find(|hook| hook.hooks_from.is_some());
+        let leftovers = match loader {
+            Some(loader) if rights.is_some() => loader.notices.warnings.as_slice(),
+            Some(_) | None => &[],
+        };
+
         for prefix in source.prefixes {
             let directory = format!("{prefix}/");
             let hook_keys = loaded.values().filter(|key| key.starts_with(&directory));
@@ -114,6 +124,7 @@ fn group_hosts(
                 fault: fault.clone(),
                 local_hooks: local_hooks.clone(),
                 hook_keys: hook_keys.cloned().collect(),
+                leftovers: leftovers.to_vec(),
                 service_names: Some(list_service_names(&report.items.services)),
                 denied: denied.clone(),
                 schema: source.schema,

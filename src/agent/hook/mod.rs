@@ -6,6 +6,7 @@
 //! - `event` runs an event hook, whose command runs for each change.
 //! - `reconcile` runs a state hook, which keeps files or a service in sync with the current keys.
 //! - `service` starts one `task` per hook.
+//! - `removal` retires a removed hook, and `leftovers` describes the files that stay.
 //! - `command` runs a command, with the variables from `environment`.
 //! - `shutdown` handles signals.
 //!
@@ -38,6 +39,7 @@ mod elsewhere;
 mod environment;
 mod event;
 mod hold;
+mod leftovers;
 mod listing;
 mod lock_file;
 mod lookout;
@@ -46,6 +48,7 @@ mod open_files;
 mod plan;
 mod read_error;
 mod reconcile;
+mod removal;
 mod schema;
 mod service;
 mod set;
@@ -76,6 +79,7 @@ pub(crate) use elsewhere::{find_if_empty, has_keys};
 pub(crate) use event::queue::Rules;
 pub(crate) use event::run::RunError;
 pub(crate) use hold::accept_cluster;
+pub(crate) use leftovers::{describe_paths, find_announced_service};
 pub(crate) use listing::list_changes;
 pub(crate) use open_files::raise_open_files;
 pub(crate) use plan::{HookPlan, OnFailure, Plan};
@@ -86,6 +90,7 @@ pub(crate) use reconcile::{
     StatePlan, build_tree, check_templates, decode_template, describe_error, guess_type_mistakes,
     name_inline_template, read_part, read_state, render_offline, request_retry, write_once,
 };
+pub(crate) use removal::list_leftovers;
 pub(crate) use schema::directory::HookDirectory;
 pub(crate) use schema::file::from_node;
 pub(crate) use schema::key_hook::parse_key_hook;

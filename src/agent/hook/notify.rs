@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
-use super::status::{self, EXTENSION, HookStatus, Statuses};
+use super::status::{self, Condition, EXTENSION, HookStatus, Statuses};
 use crate::client::report::Publisher;
 use crate::fleet::hook_keys::SOURCE_NAME;
 use crate::fleet::report::{REMOVED_HOOKS_MAX, RemovedHook};
@@ -124,6 +124,13 @@ impl Notify {
         for (name, status) in self.hooks.borrow().iter() {
             visit(name, status);
         }
+    }
+
+    pub(super) fn find_condition(&self, name: &str) -> Condition {
+        let hooks = self.hooks.borrow();
+        hooks
+            .get(name)
+            .map_or(Condition::Waiting, HookStatus::condition)
     }
 
     pub(super) fn count_hooks(&self) -> usize {

@@ -28,10 +28,14 @@ fn format_change(change: &HookChange<'_>) -> String {
     let hosts = join_names(list_names(&change.hosts));
     let mut lines = vec![match change.diff.after {
         Some(_) => format!("hook {key} will run on {hosts}"),
+        None if change.dropped.are_pruned => format!("hook {key} will be retired on {hosts}"),
         None => {
             format!("hook {key} will be removed from {hosts}; its files and its service stay")
         }
     }];
+    if let Some(dropped) = change.dropped.describe() {
+        lines.push(format!("hook {key} {dropped}"));
+    }
 
     if !change.shadowed.is_empty() {
         let hosts = join_names(list_names(&change.shadowed));
@@ -56,11 +60,22 @@ fn format_change(change: &HookChange<'_>) -> String {
 }
 
 fn to_json(change: &HookChange<'_>) -> Value {
-    json!({
+    let mut json = json!({
         "key": change.key,
         "hosts": list_names(&change.hosts),
         "shadowedOn": list_names(&change.shadowed),
-    })
+    });
+
+    let dropped = &change.dropped;
+    if !dropped.paths.is_empty() {
+        let field = if dropped.are_pruned {
+            "removes"
+        } else {
+            "leaves"
+        };
+        json[field] = json!(dropped.paths);
+    }
+    json
 }
 
 fn list_names<'a>(hosts: &[&'a GroupHost]) -> Vec<&'a str> {

@@ -7,6 +7,7 @@ use std::path::Path;
 use super::finding::{Finding, Level, finding};
 use super::rollouts::RolloutSurvey;
 use crate::agent::backups::BackupStatus;
+use crate::agent::hook::list_leftovers;
 use crate::agent::hook::status::{self, Condition, HookStatus};
 use crate::fleet::rollout::advice::format_command;
 
@@ -34,7 +35,11 @@ pub(super) fn diagnose(state: &Path, rollouts: &RolloutSurvey) -> impl Iterator<
 
 /// Reports the template warnings and drifted files of this host, except those among the findings about all `hosts`.
 pub(super) fn diagnose_notices(state: &Path, hosts: &[Finding]) -> Vec<Finding> {
+    // A host without `hooks-from` has no status that could name the files of a removed hook.
+    let leftovers = list_leftovers(state);
     let mut notices = status::list_notices(&status::read_all(state).unwrap_or_default());
+    notices.retain(|notice| !leftovers.iter().any(|leftover| notice.ends_with(leftover)));
+    notices.extend(leftovers);
     notices.retain(|notice| !hosts.iter().any(|known| known.text.ends_with(notice)));
 
     let to_finding = |notice| finding(Level::Warning, "hooks", format!("this host: {notice}"), "");

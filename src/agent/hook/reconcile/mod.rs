@@ -7,6 +7,7 @@
 //! - `schedule` decides when the hook acts.
 //! - `edits` has the digests that reveal edited settings.
 //! - `versions` handles edits to a hook that is defined in a key.
+//! - `retirement` stops and prunes what a removed hook has created.
 //! - `commands` supports one-off commands such as `etcdctl hook write`.
 //!
 //! A change passes through these modules:
@@ -32,19 +33,23 @@ mod owners;
 mod plan;
 mod plan_warnings;
 pub(super) mod rendering;
+mod retirement;
 mod run;
 mod schedule;
 mod secrecy_cache;
 mod service_names;
 mod signature;
 pub(super) mod storage;
+mod undo;
 mod versions;
+mod writable;
 
 use crate::util::digest;
 
 pub(crate) use commands::offline::{OfflineHost, build_tree, render_offline};
 pub(crate) use commands::once::{OnceError, write_once};
 pub(crate) use commands::preview::{KeyChange, Previewer};
+pub(super) use deploy::apply::ApplyError;
 pub(super) use keys::feed::Feeds;
 pub(super) use keys::prefix_watch::PrefixWatch;
 pub(crate) use keys::state::{read_part, read_state};
@@ -55,7 +60,9 @@ pub(crate) use rendering::render::{
     name_inline_template,
 };
 pub(crate) use rendering::secrecy::SecretTemplates;
+pub(super) use retirement::Retirement;
 pub(super) use run::{run, to_progress};
 pub(crate) use schedule::Wait;
 pub(crate) use storage::claim::ClaimError;
 pub(crate) use storage::record::request_retry;
+pub(super) use undo::{fetch_last_change, find_undone_since};

@@ -3,6 +3,7 @@
 
 use std::cell::{Cell, OnceCell};
 use std::fs::File;
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,10 +24,13 @@ use super::schedule::Schedule;
 use super::storage::backup;
 use super::storage::claim::{ClaimError, claim, inherit_pending_command};
 use super::storage::origin::Origin;
+use super::storage::owned;
 use super::storage::record::{RecordFile, RenderRecord};
 use super::storage::registration::{Registration, to_group};
+use super::{undo, writable};
 use crate::agent::hook::environment::hook_variables;
 use crate::agent::hook::event::run::RunError;
+use crate::agent::hook::leftovers::{LEFTOVER_INTERVAL, describe_paths};
 use crate::agent::hook::lookout::Lookout;
 use crate::agent::hook::notify::Notify;
 use crate::agent::hook::shutdown::Stage;
@@ -68,6 +72,10 @@ struct Run {
     /// The ID of the cluster's latest request to reread the hook file and the keys. For example,
     /// `etcdctl rollout wait` causes such a request. The `guard` task sets this value.
     probe: watch::Sender<u64>,
+    /// The warnings of the last rendering.
+    warnings: Vec<String>,
+    /// The files that the hook no longer names, but has not removed.
+    leftovers: Vec<PathBuf>,
 }
 
 /// Keeps a hook's files up to date, until shutdown or a fatal failure. Returns the exit code, which
@@ -125,6 +133,8 @@ pub(in crate::agent::hook) async fn run(
         guard: JoinSet::new(),
         targets: watch::Sender::new(None),
         probe: watch::Sender::new(0),
+        warnings: Vec::new(),
+        leftovers: Vec::new(),
     };
 
     for warning in run.plan.warnings() {
@@ -144,6 +154,7 @@ pub(in crate::agent::hook) async fn run(
     // first wins. Ignore a conflict here, because each rendering retries the locks and reports any
     // conflict.
     let _ = run.claim_files();
+    run.find_leftovers();
 
     let attempt = Attempt {
         plan: Arc::clone(&run.plan),
@@ -220,6 +231,7 @@ impl Run {
         feed.mark_changed();
         let mut stage = self.stage.clone();
         let mut clock = aligned_interval(POLL_INTERVAL);
+        let mut leftover_clock = aligned_interval(LEFTOVER_INTERVAL);
         let mut is_stopping = false;
         let mut probe = self.probe.subscribe();
 
@@ -246,6 +258,9 @@ impl Run {
                 Ok(()) = own_writes.changed() => {
                     let written = own_writes.borrow_and_update().clone().unwrap_or_default();
                     self.signature.iter_mut().zip(written).for_each(|(old, new)| *old = new);
+                    if own_writes.borrow().is_some() {
+                        self.find_leftovers();
+                    }
                 }
                 Some(ended) = self.work.join_next() => {
                     if let Some(code) = self.handle_prepared(ended) {
@@ -259,6 +274,7 @@ impl Run {
                 }
                 Ok(()) = probe.changed() => self.schedule.mark_probed(Instant::now()),
                 () = sleep_until(due), if due.is_some() => {}
+                _ = leftover_clock.tick(), if !self.leftovers.is_empty() => self.find_leftovers(),
                 _ = clock.tick(), if is_idle => {
                     self.poll_files();
                     self.poll_names();
@@ -319,6 +335,14 @@ impl Run {
             prepared.sources = SourceCheck::run(&plan, probe, confirmed);
             prepared.is_outdated |= Box::pin(plan.may_be_replaced(&renderer.client)).await;
             if plan.has_templates() && prepared.hold.is_none() && !prepared.is_outdated {
+                prepared.warnings.extend(writable::list_warnings(&plan));
+                if !plan.prunes() && owned::has_dropped(&plan, &prepared) {
+                    // Without an answer, keep the files. They are then named as leftovers.
+                    let asking =
+                        Box::pin(undo::find_in_keys(&renderer.client, &plan, prepared.index));
+                    prepared.removals.undone_since = asking.await.unwrap_or_default();
+                }
+
                 let saving = tokio::task::spawn_blocking(move || {
                     if let Err(error) = Origin::save(&plan, &tree) {
                         print(
@@ -410,17 +434,39 @@ impl Run {
     }
 
     /// Publishes a rendering's warnings in the hook's status, and logs the new warnings.
-    fn show_warnings(&self, prepared: &Prepared) {
+    fn show_warnings(&mut self, prepared: &Prepared) {
         // Keep the previous warnings after an error, because the previous files stay in place.
         // But prefer warnings that may explain the error, as when all backends were skipped.
         if prepared.files.is_err() && prepared.warnings.is_empty() {
             return;
         }
 
+        self.warnings.clone_from(&prepared.warnings);
+        self.publish_warnings();
+    }
+
+    fn find_leftovers(&mut self) {
+        let leftovers = owned::list_left(&self.plan.state);
+        if leftovers != self.leftovers {
+            self.leftovers = leftovers;
+            self.publish_warnings();
+        }
+    }
+
+    fn publish_warnings(&self) {
+        let mut warnings = Vec::new();
+        if !self.leftovers.is_empty() {
+            warnings.push(format!(
+                "the hook has left {}, which it no longer names; remove that with `absent: true` in `files`",
+                describe_paths(&self.leftovers)
+            ));
+        }
+        warnings.extend_from_slice(&self.warnings);
+
         let known = self.notify.update(&self.plan.name, |status| {
-            std::mem::replace(&mut status.notices.warnings, prepared.warnings.clone())
+            std::mem::replace(&mut status.notices.warnings, warnings.clone())
         });
-        for warning in &prepared.warnings {
+        for warning in &warnings {
             if !known.contains(warning) {
                 self.print(&format!("warning: {warning}"));
             }

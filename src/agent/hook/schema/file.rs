@@ -109,6 +109,11 @@ impl Hook {
         templates.chain(self.paths.iter().map(|item| item.dest.as_path()))
     }
 
+    pub(crate) fn wants_absent(&self, dest: &Path) -> bool {
+        let mut items = self.paths.iter();
+        items.any(|item| item.dest == dest && item.kind == path_item::PathKind::Absent)
+    }
+
     /// Returns the parameters for watching the hook's first key.
     pub(crate) fn subject(&self) -> Subject {
         Subject {

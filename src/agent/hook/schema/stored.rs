@@ -27,6 +27,9 @@ pub(in crate::agent::hook) struct StoredHook {
     pub(in crate::agent::hook) source: KeySource,
     /// The ID of the cluster in which the hook was last seen.
     pub(in crate::agent::hook) cluster: String,
+    /// The index of the key's last write, or 0 if release 0.4.0 has saved the hook.
+    #[serde(default)]
+    pub(in crate::agent::hook) modified: u64,
 }
 
 #[derive(Serialize, Deserialize)]

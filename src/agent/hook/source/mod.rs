@@ -22,7 +22,7 @@ use super::plan::HookPlan;
 use super::schema::directory::HookDirectory;
 use super::schema::file::Hook;
 use super::schema::opt_in::{SourceError, read_opt_in};
-use super::schema::stored::{self, StoredHooks};
+use super::schema::stored::{self, StoredHook, StoredHooks};
 use super::status::{self, Hold};
 use super::{PrintLine, hold, sleep_until};
 use crate::client::{Client, HookKeysError};
@@ -31,6 +31,17 @@ use crate::fleet::hook_source::HOOK_SCHEMA;
 
 /// The interval for rechecking a local problem that blocks a hook, such as a missing user or a full disk.
 const RECHECK_AFTER: Duration = Duration::from_secs(2);
+
+/// The reason why a host no longer has a hook from a key.
+#[derive(Clone, Copy)]
+pub(super) enum Departure {
+    /// The key did not exist at this index.
+    KeyMissing(u64),
+    /// The file `hooks-from` now lists other prefixes.
+    Moved,
+    /// The file `hooks-from` is gone.
+    OptedOut,
+}
 
 /// The hooks that a host loads from cluster keys instead of local files.
 pub(super) struct KeyHooks {
@@ -197,7 +208,13 @@ impl KeyHooks {
 
     /// Deletes the local copy of each hook definition that was removed from the cluster, once that
     /// hook has stopped. Returns whether any copy was deleted.
-    pub(super) fn forget_ended(&mut self, is_running: impl Fn(&str) -> bool) -> bool {
+    ///
+    /// Each definition is passed to `hand_over` first, so that a crash cannot lose its retirement.
+    pub(super) fn forget_ended(
+        &mut self,
+        is_running: impl Fn(&str) -> bool,
+        mut hand_over: impl FnMut(&str, &StoredHook, Departure),
+    ) -> bool {
         let has_ended =
             |name: &&String| !self.selection.hooks.contains_key(*name) && !is_running(name);
         let ended = Vec::from_iter(self.saved.keys().filter(has_ended).cloned());
@@ -206,7 +223,15 @@ impl KeyHooks {
         }
 
         for name in &ended {
-            self.saved.remove(name);
+            if let Some(hook) = self.saved.remove(name) {
+                let departure = match &self.prefixes {
+                    Some(prefixes) if hook.is_among(prefixes) => Departure::KeyMissing(self.index),
+                    Some(_) => Departure::Moved,
+                    None => Departure::OptedOut,
+                };
+                hand_over(name, &hook, departure);
+            }
+
             // Delete an event hook's state file, so that the hook does not replay missed changes if it is added again.
             // State hooks have no file of this name.
             let _ = std::fs::remove_file(self.state.join(format!("{name}.state")));
@@ -216,6 +241,32 @@ impl KeyHooks {
         // start removes them again.
         let _ = stored::save(&self.state, &self.saved);
         true
+    }
+
+    /// Returns the name and the text of each hook that was rejected or for which `cannot_start`
+    /// holds. Returns `None` while this host does not know its current hooks.
+    pub(super) fn list_unusable(
+        &self,
+        cannot_start: impl Fn(&str) -> bool,
+    ) -> Option<Vec<(String, String)>> {
+        if self.prefixes.is_none() && self.opt_in_error.is_none() {
+            return Some(Vec::new());
+        }
+        if self.save_error.is_some() {
+            return None;
+        }
+
+        let mut unusable = Vec::new();
+        for key in &self.snapshot.as_ref()?.keys.keys {
+            let name = to_hook_name(&key.key);
+            let mut rejected = self.selection.rejected.iter();
+            let is_rejected =
+                rejected.any(|hook| hook.key == key.key && hook.kind != Rejection::Shadowed);
+            if is_rejected || cannot_start(name) {
+                unusable.push((name.to_owned(), key.value.to_text().into_owned()));
+            }
+        }
+        Some(unusable)
     }
 
     fn is_denied(&self) -> bool {
@@ -316,7 +367,7 @@ impl KeyHooks {
 
     /// Publishes the status of loading hooks from keys (`hooks-from`), and logs new problems.
     /// `is_settled` means that the running hooks match the loaded definitions.
-    pub(super) fn report(&self, notify: &Notify, is_settled: bool) {
+    pub(super) fn report(&self, notify: &Notify, is_settled: bool, leftovers: &[String]) {
         // Do not publish if a local hook is itself named `hooks-from`, because that would overwrite
         // the hook's status. Older releases allowed that name.
         if HookDirectory::has_file(&self.directory, SOURCE_NAME) {
@@ -360,6 +411,7 @@ impl KeyHooks {
             status.started_at.get_or_insert_with(status::now);
             status.index = self.snapshot.as_ref().map(|_| source.index);
             status.hooks_from = Some(source);
+            status.notices.warnings = leftovers.to_vec();
 
             match &self.fetch_error {
                 Some(HookKeysError::Unavailable(cause)) => status.block(cause),

@@ -47,11 +47,14 @@ pub(super) fn select(
 
         match hook {
             Ok(hook) => {
-                let cluster = snapshot.cluster.clone();
-                selection.hooks.extend(
-                    hook.source
-                        .map(|source| (name.to_owned(), StoredHook { source, cluster })),
-                );
+                if let Some(source) = hook.source {
+                    let stored = StoredHook {
+                        source,
+                        cluster: snapshot.cluster.clone(),
+                        modified: key.modified,
+                    };
+                    selection.hooks.insert(name.to_owned(), stored);
+                }
             }
             Err((kind, reason)) => selection.rejected.push(RejectedHook {
                 key: key.key.clone(),

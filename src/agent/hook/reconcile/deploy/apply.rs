@@ -19,6 +19,7 @@ use crate::agent::hook::reconcile::output::{
 };
 use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
 use crate::agent::hook::reconcile::rendering::prepare::{PrepareError, Prepared};
+use crate::agent::hook::reconcile::retirement::{list_owned_units, unload_pruned};
 use crate::agent::hook::reconcile::storage::backup;
 use crate::agent::hook::reconcile::storage::good::FileSet;
 use crate::agent::hook::reconcile::storage::owned::OwnedPaths;
@@ -105,6 +106,8 @@ pub(crate) struct Change {
     /// This field must be declared after `installed`, so that dropping the change restores the old
     /// files before it releases the lock.
     pub(crate) service_lock: Option<Lock>,
+    /// The units and announcers whose files are pruned, and which would otherwise keep running.
+    pub(crate) obsolete_units: Vec<String>,
     deferred: Option<DeferredWork>,
 }
 
@@ -328,6 +331,7 @@ impl Attempt {
         });
         Ok(Change {
             lines: lines.collect(),
+            obsolete_units: list_owned_units(&Vec::from_iter(pruned.iter().cloned())),
             index,
             tree,
             is_forced: false,
@@ -371,6 +375,7 @@ impl Attempt {
         // On an error, undo the edits that `begin_replacing` made to `self.record`. The new files
         // were never committed, so the record must not show an unfinished change to roll back.
         let new = new.inspect_err(|_| self.record = before)?;
+        Box::pin(self.stop_units(&change.obsolete_units)).await?;
 
         match change.installed.take() {
             Some(installed) => in_thread(move || installed.commit()).await?,
@@ -383,6 +388,8 @@ impl Attempt {
                 in_thread(move || install_all(plan, &new)).await?;
             }
         }
+
+        Box::pin(unload_pruned(&change.pruned)).await;
 
         self.written = std::mem::take(&mut change.lines);
         self.record.files = std::mem::take(&mut change.digests);

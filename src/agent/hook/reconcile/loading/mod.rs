@@ -17,14 +17,14 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use self::reload::ReloadWatch;
-pub(super) use self::units::UnitFiles;
+pub(super) use self::units::{UNIT_DIRECTORIES, UnitFiles};
 use super::plan::StatePlan;
 use crate::agent::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::agent::hook::shutdown::Stage;
 use crate::host::stderr;
 
 /// The directory that exists only if systemd has booted the host.
-const SYSTEMD_MARKER: &str = "/run/systemd/system";
+pub(super) const SYSTEMD_MARKER: &str = "/run/systemd/system";
 
 /// The reason why a program still uses its old configuration.
 struct NotLoaded {

@@ -11,7 +11,7 @@ use crate::agent::hook::reconcile::output::{Signature, signature};
 use crate::agent::unit::{needs_daemon_reload, reload_daemon};
 
 /// The directories from which systemd reads the system's units.
-const UNIT_DIRECTORIES: [&str; 5] = [
+pub(crate) const UNIT_DIRECTORIES: [&str; 5] = [
     "/etc/systemd/system",
     "/run/systemd/system",
     "/usr/local/lib/systemd/system",

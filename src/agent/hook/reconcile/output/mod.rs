@@ -49,7 +49,7 @@ pub(crate) enum Difference {
 
 /// An I/O error while writing a file, or while reading a file in preparation for the write.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {verb} {path}: {error}")]
+#[error("cannot {verb} {path}: {error}{}", super::writable::explain(.error))]
 pub(crate) struct WriteError {
     verb: &'static str,
     path: PathBuf,

@@ -1,19 +1,24 @@
 //! The supervisor that runs `exec-watch` or a directory of hooks, and restarts a hook when its definition changes.
 
+mod removed;
+
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
+use self::removed::{declare_paths, report_removed};
 use super::PrintLine;
 use super::event::run::{RunError, run};
 use super::notify::{EXEC_WATCH, Notify};
 use super::plan::{HookPlan, Plan, PlanError};
 use super::reconcile::storage::registration::{keep_leaving, leave_obsolete};
 use super::reconcile::to_progress;
+use super::removal::Removals;
 use super::schema::directory::HookDirectory;
 use super::schema::file::{Hook, KeySource};
 use super::set::{Changes, HookSet, LoadedHook, LoadedHooks};
@@ -79,6 +84,7 @@ pub(crate) async fn run_hooks(
         key_hooks.read_opt_in();
     }
     add_key_hooks(&mut hooks, &key_hooks, &set, print);
+    declare_paths(&hooks);
 
     // If there are no hooks yet, register a placeholder. `Notify` sends `READY=1` to systemd when
     // the last registered hook has started, which would never happen with an empty list.
@@ -89,9 +95,12 @@ pub(crate) async fn run_hooks(
         .chain(is_empty.then(|| SOURCE_NAME.to_owned()));
     let mut notify = Notify::new(names, Some(&set.state)).with_publisher(Publisher::start(&client));
     notify.is_standalone = set.names.is_some();
+    let notify = Rc::new(notify);
 
     let mut service = Service {
-        notify: Rc::new(notify),
+        removals: Removals::new(&set, &client, &verified_client, &notify, print),
+        ended: Vec::new(),
+        notify,
         is_single: set.names.as_ref().is_some_and(|names| names.len() == 1),
         changes: Changes::new(&set).map_err(RunError::Signal)?,
         set,
@@ -150,19 +159,6 @@ fn add_key_hooks(hooks: &mut LoadedHooks, key_hooks: &KeyHooks, set: &HookSet, p
     }
 }
 
-/// Reports the hooks whose files were removed while `etcd-hooks.service` was not running, so that
-/// rollouts stop waiting for them.
-async fn report_removed(set: &HookSet, client: &Arc<Client>) {
-    let mut hooks = status::read_all(&set.state).unwrap_or_default();
-    hooks.retain(|name, hook| hook.is_removed(name));
-
-    if !hooks.is_empty() {
-        let publisher = Publisher::start(client);
-        publisher.set(status::to_items(&hooks));
-        publisher.finish().await;
-    }
-}
-
 /// A hook that this process has started. If a failure stops the hook, this record remains, with
 /// `has_ended` set.
 struct RunningHook {
@@ -182,13 +178,8 @@ impl RunningHook {
         // The next version can take over a change in progress only if it writes every file that the
         // running version writes.
         let can_hand_over = next.is_some_and(|next| {
-            let writes = |dest| next.templates.iter().any(|template| &template.dest == dest);
-            next.is_by_state()
-                && self
-                    .hook
-                    .templates
-                    .iter()
-                    .all(|template| writes(&template.dest))
+            let writes = |dest: &Path| next.list_dests().any(|other| other == dest);
+            next.is_by_state() && self.hook.list_dests().all(writes)
         });
         let succession = Succession {
             is_from_key: self.hook.source.is_some() && self.hook.is_by_state(),
@@ -232,6 +223,9 @@ struct Service {
     has_deferred_start: bool,
     running: BTreeMap<String, RunningHook>,
     tasks: JoinSet<(String, Result<u8, RunError>)>,
+    /// The removed hooks that have just stopped. Each keeps its status until its removal has ended.
+    ended: Vec<String>,
+    removals: Removals,
     changes: Changes,
     /// A wakeup for the background task that unregisters this host from obsolete rollouts. A
     /// rollout is obsolete once none of the host's hooks uses it.
@@ -245,6 +239,7 @@ impl Service {
         loop {
             let is_stopping = *stage.borrow_and_update() >= Stage::Stopping;
             if !is_stopping {
+                self.advance_removals();
                 self.report_key_hooks();
                 let hooks = self.running.values();
                 shutdown.set_grace(hooks.filter_map(|hook| hook.hook.timeout));
@@ -253,7 +248,8 @@ impl Service {
                 for hook in self.running.values() {
                     hook.stage.send_replace(now);
                 }
-                if self.tasks.is_empty() {
+                self.removals.shut_down(now);
+                if self.tasks.is_empty() && self.removals.is_idle() {
                     notify.report();
                     return Ok(());
                 }
@@ -262,6 +258,12 @@ impl Service {
             tokio::select! {
                 Some(ended) = self.tasks.join_next() => {
                     self.handle_ended(ended, is_stopping)?;
+                    if !is_stopping && std::mem::take(&mut self.has_deferred_start) {
+                        self.reload();
+                    }
+                }
+                stopped = self.removals.next() => {
+                    stopped.map_err(RunError::Lost)?;
                     if !is_stopping && std::mem::take(&mut self.has_deferred_start) {
                         self.reload();
                     }
@@ -296,14 +298,7 @@ impl Service {
             return;
         }
 
-        if self
-            .key_hooks
-            .forget_ended(|name| self.running.contains_key(name))
-        {
-            self.leaving.notify_one();
-        }
-
-        let mut is_settled = true;
+        let mut is_settled = !self.has_deferred_start;
         for (name, running) in &self.running {
             if running.hook.source.is_some() {
                 is_settled &= !running.is_removed && running.next.is_none();
@@ -312,7 +307,8 @@ impl Service {
                 });
             }
         }
-        self.key_hooks.report(&self.notify, is_settled);
+        self.key_hooks
+            .report(&self.notify, is_settled, &self.removals.leftovers);
     }
 
     /// Marks the hook `name` as failing, because its definition could not be loaded. Does nothing
@@ -351,6 +347,7 @@ impl Service {
         }
 
         self.refused.remove(name);
+        self.removals.note_defined(name, &hook);
         for warning in hook.list_warnings() {
             (self.print)(Some(name), &format!("warning: {warning}"));
         }
@@ -443,7 +440,7 @@ impl Service {
         hook.has_ended = true;
         if hook.is_removed {
             self.running.remove(&name);
-            self.notify.remove(&name);
+            self.ended.push(name);
         } else if let Some(next) = hook.next.take() {
             self.start(&name, next);
         } else if code != 0 {
@@ -453,54 +450,6 @@ impl Service {
             (self.print)(Some(&name), text);
         }
         Ok(())
-    }
-
-    /// Returns whether `hook` must wait to start, because a removed hook that writes one of the
-    /// same files is still stopping. This happens when a hook that is defined in a key is renamed.
-    fn awaits_files(&self, hook: &Hook) -> bool {
-        let mut busy = self
-            .running
-            .values()
-            .filter(|running| running.is_removed && running.hook.source.is_some())
-            .flat_map(|running| &running.hook.templates);
-
-        hook.source.is_some()
-            && busy.any(|old| hook.templates.iter().any(|new| new.dest == old.dest))
-    }
-
-    /// Stops the hooks that are no longer defined by a file or a key.
-    fn stop_removed(&mut self) {
-        let exists = |name: &str| {
-            HookDirectory::has_file(&self.set.directory, name)
-                || self.key_hooks.find_label(name).is_some()
-        };
-
-        self.running.retain(|name, running| {
-            if running.is_removed || exists(name) {
-                return true;
-            }
-
-            let text = match &running.hook.source {
-                Some(source) => format!(
-                    "{} was removed; stopping it, and leaving its files",
-                    source.label()
-                ),
-                None => String::from("its file was removed; stopped"),
-            };
-            (self.print)(Some(name), &text);
-
-            running.stop(None);
-            running.is_removed = true;
-            running.next = None;
-            if running.has_ended {
-                self.notify.remove(name);
-            }
-            !running.has_ended
-        });
-
-        for name in self.refused.extract_if(.., |name| !exists(name)) {
-            self.notify.remove(&name);
-        }
     }
 
     /// Reloads all definitions, then starts new hooks, restarts changed hooks and stops removed hooks.
@@ -516,6 +465,7 @@ impl Service {
 
         HookDirectory::warn_of_misnamed(&self.set.directory, print);
         add_key_hooks(&mut loaded, &self.key_hooks, &self.set, print);
+        declare_paths(&loaded);
         self.stop_removed();
 
         for (name, new) in loaded {
@@ -524,7 +474,9 @@ impl Service {
                 continue;
             };
 
-            if !self.running.contains_key(&name) && self.awaits_files(&new.hook) {
+            let is_being_removed = self.removals.cancel(&name);
+            if is_being_removed || !self.running.contains_key(&name) && self.awaits_files(&new.hook)
+            {
                 self.has_deferred_start = true;
                 continue;
             }

@@ -1,0 +1,251 @@
+//! Takes the service and the files of a removed hook off this host. Every step can be repeated, so
+//! a retirement starts over after a crash.
+//!
+//! - `withdrawal` withdraws the services.
+//! - `units` stops the units and announcers that the hook has created.
+//! - `reload` chooses what to reload.
+
+mod reload;
+mod units;
+mod withdrawal;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use self::reload::Reload;
+use self::units::{has_property, has_systemd, to_service, to_systemctl};
+pub(super) use self::units::{list_owned_units, unload_pruned};
+use super::deploy::apply::{ApplyError, Attempt, TrialRecovery};
+use super::deploy::process::TurnProcess;
+use super::output::Signature;
+use super::plan::StatePlan;
+use super::rendering::prepare::{Prepared, SourceCheck};
+use super::storage::owned;
+use super::storage::record::RecordFile;
+use super::storage::unchecked::restore_old_files;
+use crate::agent::hook::command::CommandSpec;
+use crate::agent::hook::environment::hook_variables;
+use crate::agent::hook::event::state::StateError;
+use crate::agent::hook::schema::turn::ShowOutput;
+use crate::agent::hook::shutdown::Stage;
+use crate::agent::hook::tail::OutputTail;
+use crate::agent::hook::{PrintLine, status};
+use crate::client::Client;
+use crate::fleet::report::{StepFailure, StepOutput, bound_output};
+use crate::host::atomic_file::remove_if_exists;
+
+/// The retirement of one hook. It holds the lock of the hook's state file.
+pub(in crate::agent::hook) struct Retirement {
+    attempt: Attempt,
+    /// The hook's settings, but without files.
+    plan: StatePlan,
+    /// The empty set of files that the hook now wants.
+    target: Prepared,
+    reload: Reload,
+    has_unit_files: bool,
+}
+
+impl Retirement {
+    /// Prepares the retirement of a hook. `plan` must name no files, and `dests` are those that the
+    /// hook had. Without `prune`, only files that were created from `undone_since` on are removed.
+    pub(in crate::agent::hook) fn open(
+        plan: StatePlan,
+        dests: &[PathBuf],
+        undone_since: Option<u64>,
+        client: &Arc<Client>,
+        stage: watch::Receiver<Stage>,
+        print: PrintLine,
+    ) -> Result<Self, StateError> {
+        let (file, record) = RecordFile::open(&plan.state, &plan.subject.label())?;
+
+        let mut target = Prepared {
+            index: record.index,
+            tree: record.tree.clone(),
+            state: String::new(),
+            is_missing: false,
+            is_partial: false,
+            gap: None,
+            hold: None,
+            is_outdated: false,
+            files: Ok(Vec::new()),
+            warnings: Vec::new(),
+            skipped_keys: Default::default(),
+            digest: String::new(),
+            signature: Signature::new(),
+            sources: SourceCheck::default(),
+            removals: Default::default(),
+        };
+        target.removals.undone_since = undone_since;
+
+        let attempt = Attempt {
+            plan: Arc::new(plan.clone()),
+            context: hook_variables(&plan.name, client),
+            client: Arc::clone(client),
+            file: Arc::new(file),
+            record,
+            stage,
+            print,
+            written: Vec::new(),
+            output: OutputTail::default(),
+            recovery: TrialRecovery::default(),
+        };
+        Ok(Self {
+            attempt,
+            reload: Reload::infer(&plan.hook.words, dests),
+            has_unit_files: dests.iter().flatten().any(|part| part == "systemd"),
+            plan,
+            target,
+        })
+    }
+
+    /// Lists the units to stop. Returns `None` if no file is to be removed, as after a rename.
+    pub(in crate::agent::hook) fn find_work(&self) -> Result<Option<Vec<String>>, ApplyError> {
+        restore_old_files(&self.plan).map_err(ApplyError::Write)?;
+
+        let pruned = owned::list_prunable(&self.plan, &self.target);
+        if pruned.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(list_owned_units(&pruned)))
+    }
+
+    /// Withdraws and stops `units`, prunes, and reloads. `stopped` also has the units that an
+    /// earlier attempt has removed.
+    pub(in crate::agent::hook) async fn run(
+        &mut self,
+        units: &[String],
+        stopped: &[String],
+    ) -> Result<(), ApplyError> {
+        let services = units.iter().filter_map(|unit| to_service(unit));
+        let services = Vec::from_iter(services.map(String::from));
+        self.attempt.withdraw_for_good(&services).await?;
+
+        if !units.is_empty() {
+            // If the hook is added again from here on, its command must start the service.
+            self.attempt.record.is_command_pending = true;
+            self.attempt.save().await?;
+            self.attempt.stop_units(units).await?;
+        }
+
+        // The check protects the reload. Without a reload, it would only miss the removed files.
+        // Commands that have never passed may be the very reason for the removal.
+        let reload = self.choose_reload(stopped).await?;
+        let has_passed = !self.attempt.record.has_never_passed();
+        let mut plan = self.plan.clone();
+        if reload.is_none() || !has_passed {
+            Arc::make_mut(&mut plan.hook).files.check = None;
+        }
+        self.attempt.plan = Arc::new(plan);
+
+        let mut change = Box::pin(self.attempt.write_and_check(self.target.clone())).await?;
+        change.obsolete_units.clear();
+        Box::pin(self.attempt.replace(&mut change)).await?;
+        change.wait_until_durable().await?;
+        for line in std::mem::take(&mut self.attempt.written) {
+            self.attempt.log(&line);
+        }
+
+        if self.has_unit_files && has_systemd() {
+            self.attempt.call_systemctl(&["daemon-reload"]).await?;
+        }
+        if let Some(spec) = reload {
+            match self.run_reload(spec).await {
+                Err(error) if has_passed || error.is_shutdown() => return Err(error),
+                Err(error) => self.attempt.log(&format!("warning: {error}")),
+                Ok(()) => {}
+            }
+        }
+        Box::pin(self.attempt.finish(change)).await
+    }
+
+    /// Deletes the hook's state, so that a later hook of this name starts as a first version.
+    pub(in crate::agent::hook) fn forget(&self) -> std::io::Result<()> {
+        remove_if_exists(&self.plan.good_path())?;
+        remove_if_exists(&self.plan.state)
+    }
+
+    /// Describes a failure for the host's report.
+    pub(in crate::agent::hook) fn explain(&self, error: &ApplyError, index: u64) -> StepFailure {
+        let (step, text) = error.explain(&self.attempt.output);
+        let audience = self.plan.hook.turn.show_output;
+
+        let mut output = StepOutput::default();
+        if audience != ShowOutput::Nobody {
+            output.is_for_readers = audience == ShowOutput::Readers;
+            output.text = text;
+            bound_output(&mut output);
+        }
+
+        let subjects = self.plan.subjects().into_iter();
+        StepFailure {
+            step: step.to_owned(),
+            reason: error.summary(),
+            time: status::now(),
+            index,
+            api: self.plan.subject.api,
+            keys: subjects.map(|subject| subject.key).collect(),
+            output,
+        }
+    }
+
+    /// Returns the command that reloads the programs which keep running.
+    async fn choose_reload(
+        &self,
+        stopped: &[String],
+    ) -> Result<Option<Arc<CommandSpec>>, ApplyError> {
+        if self.reload.units.is_empty() || !has_systemd() {
+            let has_stopped_program = stopped
+                .iter()
+                .any(|unit| !unit.starts_with(units::ANNOUNCER));
+            if self.reload.is_command_safe && !has_stopped_program {
+                return Ok(Some(Arc::clone(&self.plan.spec)));
+            }
+            return Ok(None);
+        }
+
+        let mut reloaded = Vec::new();
+        for unit in &self.reload.units {
+            let is_down = has_property(unit, "ActiveState=inactive").await?
+                || has_property(unit, "ActiveState=failed").await?;
+            if is_down {
+                continue;
+            }
+
+            if has_property(unit, "CanReload=yes").await? {
+                reloaded.push(unit.as_str());
+            } else {
+                self.attempt.log(&format!(
+                    "warning: {unit} cannot reload, so it may use the removed files until you restart it"
+                ));
+            }
+        }
+
+        if reloaded.is_empty() {
+            return Ok(None);
+        }
+        reloaded.insert(0, "reload");
+        Ok(Some(to_systemctl(&reloaded)))
+    }
+
+    /// Runs a reload, and waits until a balancer has loaded or rejected its configuration.
+    async fn run_reload(&mut self, spec: Arc<CommandSpec>) -> Result<(), ApplyError> {
+        let limit = spec.timeout;
+        Arc::make_mut(&mut self.attempt.plan).spec = spec;
+
+        let mut process = TurnProcess::start_command(&self.attempt);
+        loop {
+            if limit.is_some_and(|limit| process.started_at.elapsed() >= limit) {
+                process.time_out();
+            }
+
+            let stage = *self.attempt.stage.borrow();
+            match process.wait(stage).await {
+                Some(outcome) if outcome.is_success() => return Ok(()),
+                Some(outcome) => return Err(ApplyError::Command("the reload".to_owned(), outcome)),
+                None => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,64 @@
+//! Finds the destinations that a hook cannot write, before a change needs to write them.
+
+use std::collections::BTreeMap;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use nix::unistd::{AccessFlags, access};
+
+use super::plan::StatePlan;
+use crate::agent::hook::schema::path_item::PathKind;
+
+/// Returns a warning for each place in which the hook could not replace its files.
+pub(super) fn list_warnings(plan: &StatePlan) -> Vec<String> {
+    let mut dests = Vec::from_iter(plan.hook.templates.iter().map(|file| file.dest.clone()));
+    for item in &plan.hook.paths {
+        match item.kind {
+            PathKind::Copy(_) | PathKind::Link(_) => dests.push(item.dest.clone()),
+            PathKind::CopyDir(_) => dests.push(item.dest.join("*")),
+            // These paths need no write once they are as wanted.
+            PathKind::Directory | PathKind::Absent => {}
+        }
+    }
+
+    let mut warnings = BTreeMap::new();
+    for dest in &dests {
+        if let Some((place, error)) = find_obstacle(dest) {
+            let text = format!(
+                "cannot write {}: {error}{}",
+                dest.display(),
+                explain(&error)
+            );
+            warnings.entry(place).or_insert(text);
+        }
+    }
+    warnings.into_values().collect()
+}
+
+/// Returns the probable cause of a failed write and its remedy, to be appended to the error.
+pub(super) fn explain(error: &io::Error) -> &'static str {
+    if error.kind() == ErrorKind::ReadOnlyFilesystem {
+        "; if the unit's ProtectSystem= is the cause, add the directory to ReadWritePaths= with `systemctl edit etcd-hooks`, or else remount it"
+    } else if error.kind() == ErrorKind::PermissionDenied && error.raw_os_error().is_some() {
+        "; check the directory's owner and mode, and `lsattr`"
+    } else {
+        ""
+    }
+}
+
+/// Returns the path that prevents a replacement of `dest`, and the system's error.
+fn find_obstacle(dest: &Path) -> Option<(&Path, io::Error)> {
+    let directory = dest.ancestors().skip(1).find(|path| path.is_dir())?;
+    if let Err(errno) = access(directory, AccessFlags::W_OK) {
+        return Some((directory, errno.into()));
+    }
+
+    // A rename ignores the file's mode, but not an immutable flag or a mount on the file.
+    if dest.is_symlink() {
+        return None;
+    }
+    match access(dest, AccessFlags::W_OK) {
+        Err(errno @ (nix::Error::EPERM | nix::Error::EROFS)) => Some((dest, errno.into())),
+        Ok(()) | Err(_) => None,
+    }
+}

@@ -1,0 +1,299 @@
+//! Handles hooks that are no longer defined: retires them, or names the files that they leave.
+//!
+//! - `note` keeps a removed hook's definition on disk.
+//! - `rules` decides whether and when the hook is retired.
+//! - `task` retires one hook, with `reconcile::retirement`.
+
+mod note;
+mod rules;
+mod task;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::{fs, io};
+
+use tokio::sync::watch;
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::Interval;
+
+use self::note::{Definition, Note, State, to_path, to_record_path};
+pub(super) use self::rules::Presence;
+use self::rules::{HookFacts, HostHooks};
+use self::task::RemovalTask;
+use super::PrintLine;
+use super::leftovers::{LEFTOVER_INTERVAL, describe_paths};
+use super::notify::Notify;
+use super::reconcile::storage::owned;
+use super::reconcile::storage::record::RenderRecord;
+use super::schema::file::Hook;
+use super::schema::stored::StoredHook;
+use super::set::HookSet;
+use super::shutdown::Stage;
+use super::source::Departure;
+use crate::client::Client;
+use crate::host::atomic_file::remove_if_exists;
+use crate::util::tick::aligned_interval;
+
+/// The removed hooks of this process.
+pub(super) struct Removals {
+    directory: PathBuf,
+    state: PathBuf,
+    client: Arc<Client>,
+    verified_client: Arc<Client>,
+    notify: Rc<Notify>,
+    print: PrintLine,
+    pending: BTreeMap<String, PendingRemoval>,
+    tasks: JoinSet<(String, bool)>,
+    host: Rc<RefCell<HostHooks>>,
+    /// A warning for each removed hook that has left files.
+    pub(super) leftovers: Vec<String>,
+    clock: Interval,
+}
+
+struct PendingRemoval {
+    hook: Hook,
+    stage: watch::Sender<Stage>,
+}
+
+/// Returns a warning for each removed hook whose files are still on this host.
+pub(crate) fn list_leftovers(state: &Path) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, note) in Note::read_all(state) {
+        if note.state != State::Ended {
+            continue;
+        }
+
+        let paths = owned::list_present(&to_record_path(state, &name));
+        if !paths.is_empty() {
+            warnings.push(format!(
+                "the removed hook {name} has left {}; remove that, or keep it by deleting {}",
+                describe_paths(&paths),
+                to_path(state, &name).display()
+            ));
+        }
+    }
+    warnings
+}
+
+impl Removals {
+    pub(super) fn new(
+        set: &HookSet,
+        client: &Arc<Client>,
+        verified_client: &Arc<Client>,
+        notify: &Rc<Notify>,
+        print: PrintLine,
+    ) -> Self {
+        Self {
+            directory: std::path::absolute(&set.directory).unwrap_or_default(),
+            state: set.state.clone(),
+            client: Arc::clone(client),
+            verified_client: Arc::clone(verified_client),
+            notify: Rc::clone(notify),
+            print,
+            pending: BTreeMap::new(),
+            tasks: JoinSet::new(),
+            host: Rc::default(),
+            leftovers: list_leftovers(&set.state),
+            clock: aligned_interval(LEFTOVER_INTERVAL),
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    pub(super) fn is_pending(&self, name: &str) -> bool {
+        self.pending.contains_key(name)
+    }
+
+    /// Records that a hook starts. Keeps the text of a hook file with `prune`, for its retirement.
+    pub(super) fn note_defined(&self, name: &str, hook: &Hook) {
+        let saved = if hook.prunes && hook.source.is_none() {
+            fs::read_to_string(self.directory.join(format!("{name}.yaml"))).and_then(|text| {
+                let note = Note::new(&self.directory, Definition::File(text), State::Defined);
+                note.save(&self.state, name)
+            })
+        } else {
+            remove_if_exists(&to_path(&self.state, name))
+        };
+        self.warn_if_unsaved(name, saved);
+    }
+
+    /// Begins the removal of a hook from a key, which has stopped.
+    pub(super) fn add_key_hook(&mut self, name: &str, stored: &StoredHook, departure: Departure) {
+        let Ok(hook) = stored.parse() else {
+            return;
+        };
+        if !hook.has_files() || self.is_pending(name) {
+            return;
+        }
+
+        let modified = stored.modified;
+        let (state, index) = match departure {
+            Departure::KeyMissing(index) => (State::Missing { modified }, index),
+            Departure::Moved if hook.prunes => (State::retiring(None), 0),
+            Departure::Moved | Departure::OptedOut => return self.end(name),
+        };
+
+        let definition = Definition::Key(stored.source.clone());
+        let mut note = Note::new(&self.directory, definition, state);
+        note.index = index;
+        self.warn_if_unsaved(name, note.save(&self.state, name));
+        self.start(name, note);
+    }
+
+    /// Begins or resumes the noted removal of each hook that is not defined.
+    pub(super) fn resume(&mut self, is_defined: impl Fn(&str) -> bool) {
+        for (name, mut note) in Note::read_all(&self.state) {
+            let is_open = note.state != State::Ended && note.directory == self.directory;
+            if !is_open || self.is_pending(&name) || is_defined(&name) {
+                continue;
+            }
+
+            if note.state == State::Defined {
+                if self.is_set_aside(&name) {
+                    self.end(&name);
+                    continue;
+                }
+                note.state = State::retiring(None);
+            }
+            self.start(&name, note);
+        }
+    }
+
+    /// Ends a removal. The files that still exist are leftovers from now on.
+    pub(super) fn end(&mut self, name: &str) {
+        let saved = if owned::list_present(&to_record_path(&self.state, name)).is_empty() {
+            remove_if_exists(&to_path(&self.state, name))
+        } else {
+            Note::new(&self.directory, Definition::Omitted, State::Ended).save(&self.state, name)
+        };
+        self.warn_if_unsaved(name, saved);
+
+        self.leftovers = list_leftovers(&self.state);
+        self.notify.remove(name);
+    }
+
+    /// Asks the removal of a hook that is defined again to stop. Returns whether there is one.
+    pub(super) fn cancel(&self, name: &str) -> bool {
+        if let Some(removal) = self.pending.get(name) {
+            removal.stage.send_replace(Stage::Stopping);
+        }
+        self.is_pending(name)
+    }
+
+    pub(super) fn shut_down(&self, stage: Stage) {
+        for removal in self.pending.values() {
+            removal.stage.send_replace(stage);
+        }
+    }
+
+    /// Tells the removals which other hooks the host has. `unusable` has the name and the text of
+    /// each rejected definition, and is `None` while the definitions are unknown.
+    pub(super) fn observe<'a>(
+        &'a self,
+        running: impl Iterator<Item = (&'a String, &'a Hook, Presence)>,
+        unusable: Option<Vec<(String, String)>>,
+    ) {
+        let pending = self.pending.iter();
+        let leaving = pending.map(|(name, removal)| (name, &removal.hook, Presence::Leaving));
+
+        let mut hooks = BTreeMap::new();
+        for (name, hook, presence) in running.chain(leaving) {
+            let record = RenderRecord::peek(&to_record_path(&self.state, name));
+            let passed = record.hook.and_then(|source| source.parse().ok());
+            let mut after = passed.map(|passed| passed.after).unwrap_or_default();
+            after.extend_from_slice(&hook.after);
+
+            let facts = HookFacts {
+                dests: hook.list_dests().map(PathBuf::from).collect(),
+                after,
+                presence,
+            };
+            hooks.insert(name.clone(), facts);
+        }
+
+        self.host.replace(HostHooks {
+            is_complete: unusable.is_some(),
+            hooks,
+            unusable: unusable.unwrap_or_default(),
+        });
+    }
+
+    /// Waits until a removal has stopped or the leftovers have changed. Cancel safe.
+    pub(super) async fn next(&mut self) -> Result<(), JoinError> {
+        loop {
+            tokio::select! {
+                Some(ended) = self.tasks.join_next() => {
+                    let (name, is_finished) = ended?;
+                    self.pending.remove(&name);
+                    if is_finished {
+                        self.end(&name);
+                    }
+                    return Ok(());
+                }
+                _ = self.clock.tick(), if !self.leftovers.is_empty() => {}
+                else => return std::future::pending().await,
+            }
+
+            let leftovers = list_leftovers(&self.state);
+            if leftovers != self.leftovers {
+                self.leftovers = leftovers;
+                return Ok(());
+            }
+        }
+    }
+
+    fn start(&mut self, name: &str, note: Note) {
+        let Some(hook) = note.parse_hook() else {
+            return self.end(name);
+        };
+        let client = match hook.source {
+            Some(_) => &self.verified_client,
+            None => &self.client,
+        };
+
+        let stage = watch::Sender::new(Stage::Running);
+        let task = RemovalTask {
+            name: name.to_owned(),
+            hook: hook.clone(),
+            note,
+            state: self.state.clone(),
+            client: Arc::clone(client),
+            host: Rc::clone(&self.host),
+            stage: stage.subscribe(),
+            notify: Rc::clone(&self.notify),
+            print: self.print,
+            retirement: None,
+        };
+        task.show_start();
+        self.tasks.spawn_local(task.run());
+        self.pending
+            .insert(name.to_owned(), PendingRemoval { hook, stage });
+    }
+
+    /// Returns whether the hook's file was only renamed, as to `NAME.yaml.off`, or is a broken link.
+    fn is_set_aside(&self, name: &str) -> bool {
+        let Ok(entries) = fs::read_dir(&self.directory) else {
+            return true;
+        };
+        entries.flatten().any(|entry| {
+            let file = entry.file_name();
+            let ending = file.to_str().and_then(|file| file.strip_prefix(name));
+            ending.is_some_and(|ending| {
+                matches!(ending, ".yaml" | ".yml") || ending.starts_with(".yaml.")
+            })
+        })
+    }
+
+    fn warn_if_unsaved(&self, name: &str, saved: io::Result<()>) {
+        if let Err(error) = saved {
+            let path = to_path(&self.state, name);
+            let text = format!("warning: cannot update {}: {error}", path.display());
+            (self.print)(Some(name), &text);
+        }
+    }
+}

@@ -1,0 +1,315 @@
+//! The task that finishes the removal of one hook, and retries after a failure.
+//!
+//! The hook stays in the host's report meanwhile, as a hook that is applying the removal. The
+//! outcome of the change therefore waits for it, even under a leader of release 0.4.0.
+
+use std::cell::RefCell;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::note::{Note, State, to_record_path};
+use super::rules::{Blocker, HostHooks, is_recorded_removal};
+use crate::agent::hook::PrintLine;
+use crate::agent::hook::event::state::StateError;
+use crate::agent::hook::notify::Notify;
+use crate::agent::hook::plan::{HookPlan, PlanError};
+use crate::agent::hook::reconcile::storage::record::RenderRecord;
+use crate::agent::hook::reconcile::{ApplyError, Retirement, fetch_last_change, find_undone_since};
+use crate::agent::hook::schema::file::{Hook, KeySource};
+use crate::agent::hook::shutdown::Stage;
+use crate::agent::hook::status::{self, HookStatus};
+use crate::client::{Client, Fault, HistoryError, RecordError};
+use crate::fleet::rollout::order::{HookOrder, OrderQuery};
+use crate::fleet::rollout::progress::{HookFailure, HookProgress, KeyScope};
+use crate::util::backoff::Backoff;
+
+const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The interval at which a member is asked again about the hooks on other hosts.
+const FLEET_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time for which a hook file must stay away, in case an editor or a tool is replacing it.
+const FILE_GRACE: Duration = Duration::from_secs(3);
+
+pub(super) struct RemovalTask {
+    pub(super) name: String,
+    pub(super) hook: Hook,
+    pub(super) note: Note,
+    pub(super) state: PathBuf,
+    pub(super) client: Arc<Client>,
+    pub(super) host: Rc<RefCell<HostHooks>>,
+    pub(super) stage: watch::Receiver<Stage>,
+    pub(super) notify: Rc<Notify>,
+    pub(super) print: PrintLine,
+    /// The retirement is kept between attempts, so that its services stay withdrawn.
+    pub(super) retirement: Option<Retirement>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum RemovalError {
+    #[error("cannot read the history: {0}")]
+    History(#[from] HistoryError),
+    #[error("cannot read the order of the hooks: {0}")]
+    Order(RecordError),
+    #[error(transparent)]
+    Blocked(#[from] Blocker),
+    #[error(transparent)]
+    Plan(#[from] PlanError),
+    #[error(transparent)]
+    State(#[from] StateError),
+    #[error("cannot write to the state directory: {0}")]
+    Save(#[from] std::io::Error),
+    #[error(transparent)]
+    Step(#[from] ApplyError),
+}
+
+impl RemovalTask {
+    /// Returns the hook's name, and whether its removal was finished rather than interrupted.
+    pub(super) async fn run(mut self) -> (String, bool) {
+        let mut backoff = RETRIES;
+        let mut delay = match self.hook.source {
+            Some(_) => Duration::ZERO,
+            None => FILE_GRACE,
+        };
+
+        while self.sleep(delay).await {
+            delay = match Box::pin(self.attempt()).await {
+                Ok(()) => return (self.name, true),
+                Err(_) if *self.stage.borrow() > Stage::Running => break,
+                Err(RemovalError::Blocked(blocker)) => {
+                    self.show_blocker(&blocker);
+                    if matches!(blocker, Blocker::Fleet(_)) {
+                        FLEET_INTERVAL
+                    } else {
+                        POLL_INTERVAL
+                    }
+                }
+                Err(error) => {
+                    self.show_failure(&error);
+                    backoff.next_delay()
+                }
+            };
+        }
+        (self.name, false)
+    }
+
+    /// Replaces the status of the ended hook by that of its removal.
+    pub(super) fn show_start(&self) {
+        self.notify.update(&self.name, |status| {
+            let progress = HookProgress {
+                // The first key identifies the hook, which no longer follows the keys below it.
+                scope: KeyScope {
+                    api: self.hook.api,
+                    keys: vec![self.hook.key.clone()],
+                    recursive: false,
+                },
+                applied: status.progress.as_ref().map_or(0, |last| last.applied),
+                attempt: Some(self.note.index),
+                order: HookOrder {
+                    after: self.hook.after.clone(),
+                    prunes: true,
+                    ..HookOrder::default()
+                },
+                ..HookProgress::default()
+            };
+
+            *status = HookStatus {
+                key: self.hook.subject().label(),
+                directory: Some(self.note.directory.clone()),
+                source: self.hook.source.as_ref().map(KeySource::label),
+                running_since: Some(status::now()),
+                process: status.process,
+                should_run: true,
+                failure: status.failure.take(),
+                ..HookStatus::default()
+            };
+            if self.note.index > 0 {
+                status.progress = Some(progress);
+            }
+        });
+        self.notify.mark_started(&self.name);
+    }
+
+    async fn attempt(&mut self) -> Result<(), RemovalError> {
+        if let State::Missing { modified } = self.note.state {
+            let mut stage = self.stage.clone();
+            self.note.state = tokio::select! {
+                state = self.judge(modified) => state?,
+                _ = stage.wait_for(|stage| *stage > Stage::Running) => return Err(ApplyError::Interrupted.into()),
+            };
+        }
+        let State::Retiring {
+            undone_since,
+            units: begun,
+        } = self.note.state.clone()
+        else {
+            return Ok(());
+        };
+
+        let find_condition = |name: &str| self.notify.find_condition(name);
+        let blocker = self.host.borrow().find_blocker(&self.name, find_condition);
+        if let Some(blocker) = blocker {
+            return Err(blocker.into());
+        }
+
+        if self.retirement.is_none() {
+            self.check_fleet_order().await?;
+            self.retirement = self.open(undone_since)?;
+            self.show_start();
+        }
+        let Some(retirement) = &mut self.retirement else {
+            return Ok(());
+        };
+
+        // Ask again at each attempt, because another hook may have taken over a unit meanwhile.
+        let stopping = retirement.find_work()?;
+        let Some(units) = begun.or_else(|| stopping.clone()) else {
+            return Ok(());
+        };
+
+        // Record the beginning, so that the reload still follows if a crash leaves nothing to prune.
+        self.note.state = State::Retiring {
+            undone_since,
+            units: Some(units.clone()),
+        };
+        self.note.save(&self.state, &self.name)?;
+
+        retirement
+            .run(&stopping.unwrap_or_default(), &units)
+            .await?;
+        retirement.forget()?;
+        (self.print)(Some(&self.name), "retired");
+        Ok(())
+    }
+
+    /// Decides from the history what becomes of a hook whose key is gone.
+    async fn judge(&self, modified: u64) -> Result<State, HistoryError> {
+        let Some(source) = &self.hook.source else {
+            return Ok(State::Ended);
+        };
+
+        let last = fetch_last_change(&self.client, source.api, &source.key).await?;
+        let Some(removal) = last.filter(|last| is_recorded_removal(last, modified)) else {
+            let text = "the history has no record of its removal, so its files stay";
+            (self.print)(Some(&self.name), text);
+            return Ok(State::Ended);
+        };
+
+        // The undo of a failed change restores the state before it, so older files stay.
+        let undone_since = find_undone_since(&self.client, &removal, self.note.index).await?;
+        if self.hook.prunes || undone_since.is_some() {
+            Ok(State::retiring(undone_since))
+        } else {
+            Ok(State::Ended)
+        }
+    }
+
+    /// Fails while a hook on any host comes `after` this one, and has not passed or been retired.
+    async fn check_fleet_order(&self) -> Result<(), RemovalError> {
+        let progress = self
+            .notify
+            .update(&self.name, |status| status.progress.clone());
+        let (Some(mut progress), Some(source)) = (progress, &self.hook.source) else {
+            return Ok(());
+        };
+
+        progress.scope.keys = vec![source.key.clone()];
+        let query = OrderQuery {
+            hook: self.name.clone(),
+            scope: progress.scope,
+            order: progress.order,
+            applied: progress.applied,
+            index: self.note.index,
+            has_removals: true,
+            ..OrderQuery::default()
+        };
+        match Box::pin(self.client.fetch_clearance(&query)).await {
+            Ok(clearance) => match clearance.removal_wait {
+                Some(wait) => Err(Blocker::Fleet(wait).into()),
+                None => Ok(()),
+            },
+            Err(error) if error.fault() == Fault::Unavailable => Err(RemovalError::Order(error)),
+            // Members of release 0.4.0 know no order, so only the order on this host holds.
+            Err(_) => Ok(()),
+        }
+    }
+
+    fn open(&self, undone_since: Option<u64>) -> Result<Option<Retirement>, RemovalError> {
+        // Prefer the commands that have passed on this host.
+        let record = RenderRecord::peek(&to_record_path(&self.state, &self.name));
+        let passed = record.hook.and_then(|source| source.parse().ok());
+        let mut hook = passed.unwrap_or_else(|| self.hook.clone());
+
+        let dests = Vec::from_iter(hook.list_dests().map(PathBuf::from));
+        hook.templates.clear();
+        hook.paths.clear();
+        hook.once = true;
+        hook.prepare = None;
+        hook.prunes = undone_since.is_none();
+
+        let plan = HookPlan::new(&self.name, &hook, &self.note.directory, &self.state)?;
+        let HookPlan::State(plan) = plan else {
+            return Ok(None);
+        };
+        let stage = self.stage.clone();
+        let opened = Retirement::open(*plan, &dests, undone_since, &self.client, stage, self.print);
+        Ok(Some(opened?))
+    }
+
+    /// Waits for `delay`, and returns false at once if the task is to stop.
+    async fn sleep(&mut self, delay: Duration) -> bool {
+        let stopped = self.stage.wait_for(|stage| *stage > Stage::Running);
+        timeout(delay, stopped).await.is_err()
+    }
+
+    fn show_blocker(&self, blocker: &Blocker) {
+        let reason = format!("not retired yet: {blocker}");
+        let needs_operator = match blocker {
+            Blocker::Incomplete | Blocker::Busy(_) => false,
+            Blocker::Failed(_) | Blocker::Unusable(_) => true,
+            Blocker::Fleet(wait) => wait.is_stuck,
+        };
+
+        self.show_start();
+        self.notify.update(&self.name, |status| {
+            status.running_since = None;
+            if needs_operator {
+                status.fail_to_start(&reason);
+            } else {
+                status.queued = Some(reason);
+            }
+        });
+    }
+
+    fn show_failure(&self, error: &RemovalError) {
+        let reason = format!("not retired: {error}");
+        (self.print)(Some(&self.name), &format!("{reason}; retrying"));
+
+        let index = self.note.index;
+        self.notify.update(&self.name, |status| {
+            status.running_since = None;
+            status.queued = None;
+            status.fail_to_start(&reason);
+
+            // Only a failed step is blamed on the change, so that an outage causes no undo.
+            if let (RemovalError::Step(error), Some(retirement)) = (error, &self.retirement) {
+                status.failure = Some(retirement.explain(error, index));
+                if let Some(progress) = &mut status.progress {
+                    progress.failure = Some(HookFailure {
+                        first_index: index,
+                        index,
+                        reason,
+                        ..HookFailure::default()
+                    });
+                }
+            }
+        });
+    }
+}

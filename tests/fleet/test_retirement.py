@@ -1,0 +1,147 @@
+"""Removed hooks: what is pruned, what stays, and who says so. Needs root."""
+
+import json
+
+import pytest
+from fixture.fleet import write_private
+from fixture.hook_group import HOOKS, OTHER_HOOKS, HookGroup
+from fixture.processes import wait_for
+
+# A reload that logs the files which it has loaded. It waits while `hold` exists.
+RELOAD = 'echo "$HOST reload $(echo *.conf)" >>"$JOURNAL"; while [ -e hold ]; do sleep 0.05; done'
+
+
+@pytest.fixture
+def group(programs, processes):
+    return HookGroup(programs, processes, "v2")
+
+
+def commit(group, **hooks):
+    return group.write({"value": "1"}, others={HOOKS: hooks})
+
+
+def to_pruning_hook(group, *names, **settings):
+    templates = [group.to_template(name=name) for name in names]
+    hook = json.loads(group.to_hook(templates=templates, prune=True, **settings))
+    return json.dumps(hook | {"command": RELOAD})
+
+
+def list_files(host):
+    return sorted(path.name for path in host.folder.glob("*.conf"))
+
+
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_a_split_hook_keeps_its_files_and_a_removed_one_only_the_older_ones(programs, processes, api):
+    group = HookGroup(programs, processes, api)
+    [host] = group.hosts
+    older = host.flag("older.conf")
+    group.change(to_pruning_hook(group, "cert.conf", "site.conf", "older.conf"))
+
+    tls = to_pruning_hook(group, "cert.conf", "older.conf")
+    site = to_pruning_hook(group, "site.conf", after=["tls"], verify="test -e site.conf")
+    group.ctl("apply", commit(group, tls=tls, site=site), "--wait")
+    assert len(group.read_steps()) == 1
+
+    done = group.attempt("apply", commit(group), "--wait")
+    assert done.returncode == 0, done
+    assert [files for _, _, files in group.read_steps()[1:]] == ["cert.conf older.conf", "older.conf"]
+    assert f"removes {group.shared}/site.conf" in done.stdout
+
+    warning = f"the removed hook tls has left {group.shared}/older.conf;"
+    assert warning in done.stderr
+    assert warning in group.member.diagnose()
+    older.unlink()
+    wait_for(lambda: warning not in group.member.diagnose(), "the warning ends", interval=1)
+
+
+def test_a_failed_retirement_fails_the_change_and_goes_on_after_a_crash(group):
+    [host] = group.hosts
+    hook = to_pruning_hook(group, "app.conf", check="test -e app.conf -o ! -e needed")
+    group.change(hook)
+    needed = host.flag("needed")
+
+    assert group.change(None, status=5) == []
+    assert "not retired: the check" in group.processes.read_log("apply")
+    host.wait_for("up to date", "A1")
+
+    # The host misses the second removal, and then crashes in the reload.
+    host.kill()
+    needed.unlink()
+    gate = host.flag("hold")
+    group.ctl("apply", group.commit(None))
+    host.start().wait_for_count("reload", "*.conf")
+    host.kill()
+    gate.unlink()
+    host.start().wait_for_count("reload", "*.conf", 2)
+
+
+def test_without_prune_only_an_automatic_undo_removes_files(group):
+    [host] = group.hosts
+    group.change(group.to_hook())
+    extended = group.to_hook(templates=[group.to_template(), group.to_template(name="extra.conf")])
+    # The new hook fails only after the other one has passed with its new file.
+    failing = group.to_hook(command="wrong", templates=[group.to_template(name="new.conf")], after=["app"])
+    host.flag("fail-wrong")
+
+    group.ctl("apply", commit(group, **{"app.yaml": extended, "new": failing}), "--undo-on-failure", status=5)
+    assert list_files(host) == ["app.conf"]
+
+    group.change(extended)
+    done = group.attempt("apply", group.commit(group.to_hook()), "--wait")
+    assert f"leaves {group.shared}/extra.conf" in done.stdout
+    assert f"has left {group.shared}/extra.conf" in done.stderr
+
+    assert group.change(None) == []
+    assert list_files(host) == ["app.conf", "extra.conf"]
+
+
+def test_a_restore_and_an_invalid_successor_retire_nothing_but_a_move_does(group):
+    [host] = group.hosts
+    other = to_pruning_hook(group, "other.conf")
+    group.ctl("apply", commit(group, other=other), "--wait")
+    backup = group.processes.folder / "backup"
+    group.ctl("snapshot", "save", backup)
+    group.ctl("apply", commit(group, other=other, app=group.to_hook(prune=True)), "--wait")
+
+    group.fleet.restore(backup)
+    wait_for(lambda: "no record of its removal" in host.read_log(), "the host sees the restore")
+
+    group.put(f"{OTHER_HOOKS}/renamed", other + "}")
+    write_private(host.folder / "hooks.d/hooks-from", f"prefixes: [{OTHER_HOOKS}]\n")
+    wait_for(lambda: "may take over its files" in group.ctl("host", "show", "w1"), "the retirement waits", interval=0.5)
+    assert list_files(host) == ["app.conf", "other.conf"]
+
+    group.ctl("rm", f"{OTHER_HOOKS}/renamed")
+    host.wait_for_count("reload", "app.conf")
+
+
+def test_a_deleted_hook_file_is_retired_without_its_restart(group):
+    [host] = group.hosts
+    group.put("/config/app/value", "1")
+    host.configure(prune=True).wait_until_settled("1")
+
+    aside = host.hook_file.rename(host.hook_file.with_suffix(".yaml.off"))
+    wait_for(lambda: "removed hook app has left" in group.member.diagnose(), "the file stays", interval=0.5)
+    aside.rename(host.hook_file)
+    host.wait_for("up to date", "1")
+
+    host.kill()
+    host.hook_file.unlink()
+    host.start()
+    wait_for(lambda: "retired" in host.read_log(), "the hook is retired")
+    assert host.read() is None
+    assert host.read_journal() == [("w1", "begins", "1"), ("w1", "serves", "1")]
+
+
+def test_an_unwritable_file_is_reported_although_its_content_is_right(group):
+    [host] = group.hosts
+    host.kill()
+    host.file.write_text("A1")
+    host.wrapper += ["sh", "-c", 'mount -o remount,bind,ro "$0" && exec "$@"', group.shared]
+    host.start()
+
+    for value, status in [("1", 0), ("2", 5)]:
+        done = group.attempt("apply", group.commit(group.to_hook(), value), "--wait")
+        assert done.returncode == status, done
+        assert f"cannot write {group.shared}/app.conf: Read-only file system" in done.stderr
+        assert "ReadWritePaths=" in done.stderr

@@ -1,10 +1,12 @@
-//! Checks that the keys of each `copy` and `copy-dir` exist.
+//! Checks that the keys of each `copy` and `copy-dir` exist, and that hosts can copy them.
 
 use super::Checker;
 use super::finding::{Finding, Place, Severity};
 use super::hooks::CheckedHook;
 use super::keys::HookKeys;
+use crate::agent::hook::{build_tree, check_sources, list_wanted};
 use crate::fleet::report::inputs::CopySource;
+use crate::watched::v3::Warnings;
 
 /// A `copy` or a `copy-dir` of a hook.
 pub(super) struct CheckedCopy {
@@ -47,6 +49,32 @@ impl CheckedHook {
 }
 
 impl Checker<'_> {
+    /// Refuses a change of copies that every host would refuse, such as one beyond a limit.
+    pub(super) fn check_copied_paths(&mut self, hook: &CheckedHook, keys: &HookKeys) {
+        let is_affected = |source: &CopySource| {
+            hook.is_changed || self.changes.keys().any(|key| source.has_key(key))
+        };
+        if !hook.inputs.copies.iter().any(is_affected) {
+            return;
+        }
+
+        let values = keys.values.iter();
+        let values = Vec::from_iter(values.map(|(key, value)| (key.as_str(), value.as_slice())));
+        let tree = build_tree(&hook.subjects, &values, &mut Warnings::default());
+        let mut error = check_sources(&hook.inputs, &tree, &values).err();
+        if let (None, Some(definition)) = (&error, &hook.definition) {
+            let texts = vec![String::new(); definition.hook.templates.len()];
+            error = list_wanted(&definition.hook, &tree, texts, &[]).err();
+        }
+
+        if let Some(error) = error.filter(|error| !error.is_missing()) {
+            let finding = Finding::new(Severity::Error, error.to_string())
+                .at(error.key().map(|key| Place::new(key, None)))
+                .at(hook.locate_setting(None, "files"));
+            self.add(finding.with_origin(&hook.describe()));
+        }
+    }
+
     /// Warns of each copy that has nothing to copy after the change.
     pub(super) fn check_copies(&mut self, hook: &CheckedHook, keys: &HookKeys) {
         for copy in hook.list_copies() {

@@ -102,6 +102,7 @@ pub(crate) async fn review<'a>(
         let mut keys = checker.read_inputs(hook).await;
         checker.check_values(hook, &keys).await;
         checker.check_copies(hook, &keys);
+        checker.check_copied_paths(hook, &keys);
         checker.check_modes(hook, &keys).await;
         let has_valid_vars = checker.check_changed_vars(hook);
         let compiled = checker.compile_templates(hook, &keys).await;

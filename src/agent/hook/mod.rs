@@ -85,6 +85,7 @@ pub(crate) use open_files::raise_open_files;
 pub(crate) use plan::{HookPlan, OnFailure, Plan};
 pub(crate) use read_error::ReadError;
 pub(crate) use reconcile::keys::tree::is_within;
+pub(crate) use reconcile::rendering::copies::{check_sources, list_wanted};
 pub(crate) use reconcile::{
     ClaimError, KeyChange, OfflineHost, OnceError, PrepareError, Previewer, SecretTemplates,
     StatePlan, build_tree, check_templates, decode_template, describe_error, guess_type_mistakes,

@@ -28,6 +28,7 @@ Example: etcdctl apply site.yaml -m 'Move to 8081' --wait --undo-on-failure
     /config/app:                   # this file owns everything below
       port: 8081
       app.conf: !file app.conf.j2  # relative to this file
+      www: !dir www                # one key for each file
 
 Other keys below a prefix are removed, unless they are hidden or have a TTL or a lease. A scalar is stored as it is typed, \
 and a list as JSON. With --wait, it exits with 5 if a hook fails, a value of the file is reverted or the time is over, also after an undo. \

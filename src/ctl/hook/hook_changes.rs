@@ -35,7 +35,7 @@ pub(crate) async fn render_changes(
     let mut previewer = Previewer::after(changes, !shows_values);
     let mut text = String::new();
     for name in hooks.names() {
-        let plan = match HookPlan::read(&hooks, name, Path::new("")) {
+        let plan = match HookPlan::read(&hooks, name, Path::new(STATE_DIRECTORY)) {
             Ok(HookPlan::State(plan)) if plan.has_templates() && plan.subject.api == api => plan,
             Ok(HookPlan::State(_) | HookPlan::Events(_)) => continue,
             Err(error) => return Err(Exit::plain(1, error.to_string())),

@@ -282,3 +282,59 @@ fn link_target(node: &Node) -> Result<PathBuf, Expected> {
     });
     require(target, WHAT, node).map(PathBuf::from)
 }
+
+#[cfg(test)]
+mod tests {
+    use crate::agent::hook::parse;
+
+    #[test]
+    fn renaming_templates_to_files_is_no_edit() {
+        let [old, new] = ["templates", "files"].map(|name| {
+            let text = format!("key: /c\n{name}: [{{dest: /a, source-key: c/a}}]");
+            parse(&text).expect("a hook").to_identity()
+        });
+        assert_eq!(old, new);
+    }
+
+    #[test]
+    fn senseless_settings_are_refused() {
+        for (settings, words) in [
+            ("files: []", "`prune: true`"),
+            ("files: [{dest: /a}]", "none of them"),
+            (
+                "files: [{dest: /a, copy: /c/a, inline: x}]",
+                "more than one",
+            ),
+            ("files: [{dest: /a, copy: /d}]", "that the hook watches"),
+            ("files: [{dest: /a, copy: /c/_a}]", "begins with _"),
+            ("files: [{dest: /a, copy: '/c/${host}'}]", "placeholder"),
+            (
+                "files: [{dest: /a, link: b, mode: '0600'}]",
+                "the key `mode`",
+            ),
+            ("files: [{dest: /a, link: a}]", "the link itself"),
+            ("files: [{dest: /a, absent: false}]", "expected true"),
+            (
+                "files: [{dest: /a/, directory: true}, {dest: /a, inline: x}]",
+                "twice",
+            ),
+            (
+                "files: [{dest: /a/b, inline: x}, {dest: /a, link: /e}]",
+                "/a/b below /a",
+            ),
+            (
+                "recursive: false, files: [{dest: /a, copy-dir: /c}]",
+                "recursive",
+            ),
+            (
+                "templates: [{dest: /a, copy: /c}]",
+                "rename `templates` to `files`",
+            ),
+            ("once: true, command: x, prune: true", "`files`"),
+            ("once: true, command: x, min-healthy: 2", "`rollout`"),
+        ] {
+            let problems = parse(&format!("{{key: /c, {settings}}}")).expect_err(settings);
+            assert!(problems[0].to_string().contains(words), "{}", problems[0]);
+        }
+    }
+}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::agent::hook::reconcile::keys::tree::{Tree, clean};
 use crate::agent::hook::reconcile::output::Rendered;
-use crate::agent::hook::reconcile::rendering::copies::{check_hidden, list_wanted};
+use crate::agent::hook::reconcile::rendering::copies::{check_sources, list_wanted};
 use crate::agent::hook::reconcile::rendering::render::{PrepareError, Templates, compile};
 use crate::agent::hook::schema::file::Hook;
 use crate::agent::hook::subject::{Api, Subject};
@@ -77,7 +77,7 @@ pub(crate) fn render_offline(
         found.retain(|warning| !warnings.contains(warning));
         warnings.extend(found);
 
-        check_hidden(hook, &keys)?;
+        check_sources(&hook.to_template_inputs().unwrap_or_default(), &tree, &keys)?;
         Ok(list_wanted(hook, &tree, rendering.texts, &[])?)
     });
 

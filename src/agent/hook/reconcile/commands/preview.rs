@@ -15,6 +15,7 @@ use crate::agent::hook::reconcile::output::{Content, Rendered};
 use crate::agent::hook::reconcile::plan::{BALANCER_WARNING, StatePlan};
 use crate::agent::hook::reconcile::rendering::prepare::{PrepareError, look_up_host, prepare};
 use crate::agent::hook::reconcile::rendering::secrecy::{SecretTemplates, hide_secrets};
+use crate::agent::hook::reconcile::storage::owned::list_prunable;
 use crate::agent::hook::subject::Subject;
 use crate::agent::hook::v3::Warnings;
 use crate::client::Client;
@@ -118,7 +119,11 @@ impl<'a> Previewer<'a> {
             warn(&format!("held: {}", hold.describe()));
         }
 
-        Ok(prepared.files.map(|paths| self.compare_all(plan, paths)))
+        let pruned = list_prunable(plan, &prepared).into_iter();
+        Ok(prepared.files.map(|mut paths| {
+            paths.extend(pruned.map(|dest| Rendered::new(dest, Content::Absent)));
+            self.compare_all(plan, paths)
+        }))
     }
 
     /// Compares each path with the disk. Leaves out the unchanged paths of a copied tree.

@@ -185,6 +185,9 @@ impl ApplyError {
             Self::Prepare(error) if matches!(**error, PrepareError::MissingKey(_)) => {
                 String::from("template not rendered: its source-key has no value")
             }
+            Self::Prepare(error) if matches!(**error, PrepareError::Copy(_)) => {
+                String::from("keys not copied")
+            }
             Self::Prepare(error) => match error.fail_message() {
                 Some(message) => format!("template: {message}"),
                 None => String::from("template not rendered"),

@@ -10,6 +10,7 @@ use crate::agent::hook::schema::file::Hook;
 use crate::agent::hook::schema::path_item::PathKind;
 use crate::api::Api;
 use crate::fleet::copies::{BYTES_MAX, NameError, PATHS_MAX, check_name};
+use crate::fleet::report::inputs::TemplateInputs;
 use crate::host::atomic_file::Owner;
 use crate::watched::tree::{Tree, TreeNode, clean};
 
@@ -47,6 +48,17 @@ pub(crate) enum CopyError {
 }
 
 impl CopyError {
+    /// Returns whether an item has nothing to copy.
+    pub(crate) fn is_missing(&self) -> bool {
+        matches!(
+            self,
+            Self::MissingKey(_)
+                | Self::NotAValue(_)
+                | Self::NotADirectory(_)
+                | Self::MissingTree(_)
+        )
+    }
+
     /// Returns the key or the prefix at fault.
     pub(crate) fn key(&self) -> Option<&str> {
         match self {
@@ -84,12 +96,7 @@ pub(crate) fn list_wanted(
         });
     }
 
-    let mut copier = Copier {
-        tree,
-        bytes: 0,
-        paths_max: PATHS_MAX.saturating_sub(hook.list_dests().count()),
-        copied: BTreeMap::new(),
-    };
+    let mut copier = Copier::new(tree, hook.list_dests().count());
     for item in &hook.paths {
         let mut path = Rendered {
             mode: item.mode,
@@ -116,19 +123,37 @@ pub(crate) fn list_wanted(
     Ok(paths)
 }
 
-/// Rejects the keys that a `copy-dir` would miss, because v2 hides them from hosts.
-pub(crate) fn check_hidden(hook: &Hook, keys: &[(&str, &[u8])]) -> Result<(), CopyError> {
-    for item in &hook.paths {
-        let PathKind::CopyDir(prefix) = &item.kind else {
-            continue;
+/// Rejects the keys that no host could copy. `keys` also has those that v2 hides from `tree`.
+/// Accepts a missing source, because the caller may lack the right to read it.
+pub(crate) fn check_sources(
+    inputs: &TemplateInputs,
+    tree: &Tree,
+    keys: &[(&str, &[u8])],
+) -> Result<(), CopyError> {
+    let mut copier = Copier::new(tree, inputs.copies.len() + inputs.templates.len());
+
+    for (index, source) in inputs.copies.iter().enumerate() {
+        let result = if source.is_directory {
+            check_names(inputs.api, &source.key, keys)?;
+            // Hosts do not report destinations, so give each tree one of its own.
+            let root = Rendered::new(PathBuf::from(index.to_string()), Content::Directory);
+            copier.copy_tree(&source.key, &root, None)
+        } else {
+            copier.copy_key(&source.key).map(drop)
         };
 
-        let directory = format!("{prefix}/");
-        for &(key, _) in keys {
-            if let Some(name) = key.strip_prefix(&directory) {
-                check_name(hook.api, name)
-                    .map_err(|error| CopyError::Name(key.to_owned(), error))?;
-            }
+        if result.as_ref().is_err_and(|error| !error.is_missing()) {
+            return result;
+        }
+    }
+    Ok(())
+}
+
+fn check_names(api: Api, prefix: &str, keys: &[(&str, &[u8])]) -> Result<(), CopyError> {
+    let directory = format!("{prefix}/");
+    for &(key, _) in keys {
+        if let Some(name) = key.strip_prefix(&directory) {
+            check_name(api, name).map_err(|error| CopyError::Name(key.to_owned(), error))?;
         }
     }
     Ok(())
@@ -144,7 +169,17 @@ struct Copier<'t> {
     copied: BTreeMap<PathBuf, Rendered>,
 }
 
-impl Copier<'_> {
+impl<'t> Copier<'t> {
+    /// Creates the state for a hook with this number of items.
+    fn new(tree: &'t Tree, items: usize) -> Self {
+        Self {
+            tree,
+            bytes: 0,
+            paths_max: PATHS_MAX.saturating_sub(items),
+            copied: BTreeMap::new(),
+        }
+    }
+
     fn copy_key(&mut self, key: &str) -> Result<Content, CopyError> {
         let tree = self.tree;
         match tree.find(&clean(key)) {

@@ -223,7 +223,7 @@ step_console() {
   for suite in run v3 hosts; do counted "${network[@]}" env PROGRAMS="$programs" "tests/console/$suite"; done
 }
 
-define v3 root 'python3 python3-venv openssl iproute2 strace haproxy postgresql prometheus acl e2fsprogs inotify-tools faketime chromium libnss3-tools' \
+define v3 root 'git python3 python3-venv openssl iproute2 strace haproxy postgresql prometheus acl e2fsprogs inotify-tools faketime chromium libnss3-tools' \
   'the pytest suites: v3 with real clients and under faults, and fleets'
 step_v3() {
   await_release

@@ -80,6 +80,7 @@ impl CheckedHook {
             name: host.name.clone(),
             address: host.address.clone(),
             warnings: Vec::new(),
+            is_pending: false,
         });
         Self::from_definition(
             to_hook_name(&change.key),
@@ -414,6 +415,7 @@ fn guess_hook(used: &TemplateUse, wanted: &WantedKeys) -> Option<RenderingHook> 
             name: used.host.clone(),
             address: None,
             warnings: Vec::new(),
+            is_pending: false,
         }],
     })
 }

@@ -103,6 +103,7 @@ impl Checker<'_> {
             name: name.to_owned(),
             address: None,
             warnings: Vec::new(),
+            is_pending: false,
         });
         if let Some(mut hook) =
             CheckedHook::from_definition(name, definition.into(), hosts.collect())

@@ -122,6 +122,7 @@ impl Service {
                         name: host.name.clone(),
                         address: host.address.clone(),
                         warnings: hook.notices.warnings.clone(),
+                        is_pending: hook.notices.is_pending && host.state == Presence::Reporting,
                     });
             }
         }

@@ -1,8 +1,10 @@
 //! Runs the checks of `diff` and `apply`, and prints each finding with the user's file and line.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
 
 use super::file::LoadedKeys;
 use super::hook_keys::report_hooks;
@@ -14,6 +16,11 @@ use crate::ctl::terminal::diff::to_safe_line;
 use crate::fleet::history::PlannedChange;
 use crate::host::stderr;
 use crate::review::{Finding, Proposal, Severity, fetch_reported, review};
+
+/// The maximum wait for the warnings of hooks that have just started.
+const WARNINGS_TIMEOUT: Duration = Duration::from_secs(3);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A change that has passed the checks.
 pub(super) struct CheckedChange {
@@ -91,6 +98,8 @@ impl ShownWarnings {
     /// Prints any new warnings that hosts have reported. Call this after the change is applied,
     /// because only its host can check a local template.
     pub(super) async fn print_new(mut self, session: &Session, keys: &LoadedKeys<'_>) {
+        let _ = timeout(WARNINGS_TIMEOUT, Box::pin(wait_for_warnings(session))).await;
+
         // Ignore errors, because a failure to fetch warnings must not change the exit status.
         let findings = Box::pin(fetch_reported(&session.client, &keys.wanted)).await;
         for finding in findings.unwrap_or_default() {
@@ -98,6 +107,18 @@ impl ShownWarnings {
                 print_warning(&finding, keys);
             }
         }
+    }
+}
+
+/// Waits for the hosts' reports, which can arrive later than the result of a rollout.
+async fn wait_for_warnings(session: &Session) {
+    while let Ok(hooks) = session.client.fetch_rendering_hooks().await
+        && hooks
+            .iter()
+            .flat_map(|hook| &hook.hosts)
+            .any(|host| host.is_pending)
+    {
+        sleep(POLL_INTERVAL).await;
     }
 }
 

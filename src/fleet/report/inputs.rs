@@ -71,6 +71,13 @@ pub(crate) struct RenderingHost {
     pub(crate) address: Option<String>,
     /// The warnings from the last time that this host rendered the hook's templates.
     pub(crate) warnings: Vec<String>,
+    /// Whether the host is about to report the warnings of a new version of the hook.
+    #[serde(
+        default,
+        rename = "warningsPending",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub(crate) is_pending: bool,
 }
 
 /// A hook against which a change cannot be checked, because its host's report is incomplete.

@@ -25,6 +25,9 @@ pub(crate) struct Notices {
     /// The last change that another program made to each rendered file.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) drift: Vec<Drift>,
+    /// Whether the hook has yet to render its files, so that warnings may be missing or outdated.
+    #[serde(rename = "warningsPending", skip_serializing_if = "Not::not")]
+    pub(crate) is_pending: bool,
 }
 
 /// A change or removal of a rendered file by another program.

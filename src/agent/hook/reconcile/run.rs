@@ -258,9 +258,6 @@ impl Run {
                 Ok(()) = own_writes.changed() => {
                     let written = own_writes.borrow_and_update().clone().unwrap_or_default();
                     self.signature.iter_mut().zip(written).for_each(|(old, new)| *old = new);
-                    if own_writes.borrow().is_some() {
-                        self.find_leftovers();
-                    }
                 }
                 Some(ended) = self.work.join_next() => {
                     if let Some(code) = self.handle_prepared(ended) {
@@ -397,8 +394,10 @@ impl Run {
                 );
                 self.signature.clone_from(&prepared.signature);
 
-                self.notify
-                    .update(name, |status| status.is_outdated = prepared.is_outdated);
+                self.notify.update(name, |status| {
+                    status.notices.is_pending = false;
+                    status.is_outdated = prepared.is_outdated;
+                });
 
                 // Discard a result that was rendered from an outdated hook definition. Make an
                 // exception if the result asks the hook to pause (`hold`), because the task that
@@ -420,6 +419,7 @@ impl Run {
                 // harmless: it gets here only if the hook must pause, and a paused hook only
                 // restores lost files.
                 self.targets.send_replace(Some(prepared));
+                self.find_leftovers();
                 None
             }
             // Rendering ended without a result. During shutdown that is expected, so let the task
@@ -446,7 +446,10 @@ impl Run {
     }
 
     fn find_leftovers(&mut self) {
-        let leftovers = owned::list_left(&self.plan.state);
+        let leftovers = match &*self.targets.borrow() {
+            Some(prepared) => owned::list_left_by(&self.plan, prepared),
+            None => owned::list_left(&self.plan.state),
+        };
         if leftovers != self.leftovers {
             self.leftovers = leftovers;
             self.publish_warnings();

@@ -370,6 +370,7 @@ impl Service {
             // definition's success as that of the new one.
             if let HookPlan::State(plan) = &plan {
                 status.progress = Some(to_progress(plan));
+                status.notices.is_pending = plan.has_templates();
             }
             if !hook.is_by_state() {
                 status.follower = None;

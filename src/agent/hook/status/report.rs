@@ -50,6 +50,7 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
         match &hook.hooks_from {
             Some(source) if !hook.is_removed(name) => Item {
                 removed_hooks: hook.removed_hooks.clone(),
+                notices: hook.notices.clone(),
                 ..hook.to_source_item(source.clone(), item)
             },
             Some(_) | None => item,

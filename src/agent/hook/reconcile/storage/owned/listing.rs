@@ -1,5 +1,6 @@
 //! Lists the paths that a hook is about to remove, or has left behind.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::neighbors::Neighbors;
@@ -30,19 +31,34 @@ pub(crate) fn has_dropped(plan: &StatePlan, prepared: &Prepared) -> bool {
 
 /// Returns the existing paths that the hook no longer names, and that no other hook has taken.
 pub(crate) fn list_left(state: &Path) -> Vec<PathBuf> {
-    list_existing(state, |path| {
+    list_existing(state, |_, path| {
         matches!(path.state, PathState::Left | PathState::Spared)
     })
 }
 
-/// Returns all existing paths of the hook that no other hook has taken.
-pub(crate) fn list_present(state: &Path) -> Vec<PathBuf> {
-    list_existing(state, |_| true)
+/// Returns what [`list_left`] will return once `prepared` is applied.
+pub(crate) fn list_left_by(plan: &StatePlan, prepared: &Prepared) -> Vec<PathBuf> {
+    let (Ok(wanted), None) = (&prepared.files, &prepared.hold) else {
+        return list_left(&plan.state);
+    };
+
+    let named = BTreeSet::from_iter(wanted.iter().map(|path| path.dest.as_path()));
+    let mut left = list_existing(&plan.state, |dest, _| !named.contains(dest));
+    if !left.is_empty() {
+        let pruned = BTreeSet::from_iter(list_prunable(plan, prepared));
+        left.retain(|dest| !pruned.contains(dest));
+    }
+    left
 }
 
-fn list_existing(state: &Path, is_listed: impl Fn(&OwnedPath) -> bool) -> Vec<PathBuf> {
+/// Returns all existing paths of the hook that no other hook has taken.
+pub(crate) fn list_present(state: &Path) -> Vec<PathBuf> {
+    list_existing(state, |_, _| true)
+}
+
+fn list_existing(state: &Path, is_listed: impl Fn(&Path, &OwnedPath) -> bool) -> Vec<PathBuf> {
     let mut paths = OwnedPaths::peek(state).paths;
-    paths.retain(|dest, path| is_listed(path) && path.is_at(dest));
+    paths.retain(|dest, path| is_listed(dest, path) && path.is_at(dest));
 
     if !paths.is_empty() {
         let neighbors = Neighbors::read(state);

@@ -26,7 +26,7 @@ use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::schema::directory::check_private_file;
 use crate::fleet::rollout::Gap;
 
-pub(crate) use listing::{has_dropped, list_left, list_present, list_prunable};
+pub(crate) use listing::{has_dropped, list_left, list_left_by, list_present, list_prunable};
 
 /// The version of the `NAME.paths` file format.
 const FORMAT: u32 = 1;

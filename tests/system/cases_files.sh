@@ -139,7 +139,7 @@ scenario_files_destinations() {
 
   # The file already has this content, so only its first edit would need a write.
   files_write_script_hook /usr/sbin/tidy
-  says "$(files_apply 5)" /usr/sbin/tidy ProtectSystem
+  says "$(files_apply 0)" "/usr/sbin/tidy.*ProtectSystem"
 
   files_write_script_hook /usr/local/sbin/tidy
   files_apply 0 >/dev/null

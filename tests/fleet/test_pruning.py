@@ -77,3 +77,8 @@ def test_all_kinds_of_paths_are_rolled_back_and_repaired(programs, processes, st
     host.ctl("rm", "--recursive", "/config/app/www/css")
     host.wait_for("rolled back", "one")
     assert is_right()
+
+    (host.folder / "upgraded").write_text("upgraded")
+    (host.folder / "upgraded").rename(default)
+    wait_for(is_right, "the rollback is repaired")
+    assert Path(f"{host.state}/removed{default}~").read_text() == "upgraded"

@@ -270,7 +270,11 @@ impl Attempt {
 
         let plan = Arc::clone(&self.plan);
         self.recovery.replaced.clear();
-        in_thread(move || plan.create_directories().and(good.restore())).await?;
+        in_thread(move || {
+            good.save_displaced(&plan);
+            plan.create_directories().and(good.restore())
+        })
+        .await?;
 
         self.record.files.extend(digests);
         let plan = Arc::clone(&self.plan);

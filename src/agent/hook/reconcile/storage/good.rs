@@ -326,6 +326,22 @@ impl FileSet {
         })
     }
 
+    /// Saves the files that other programs have put in place of a directory, a link or an absent
+    /// path, because restoring this set removes them.
+    pub(crate) fn save_displaced(&self, plan: &StatePlan) {
+        for item in plan.files.iter().filter(|item| !item.is_file()) {
+            let is_displaced =
+                !matches!(self.files.get(&item.dest), None | Some(Entry::File { .. }));
+            if is_displaced
+                && let Ok(Some(path)) = output::open(&item.dest)
+                && path.symlink_metadata().is_ok_and(|found| found.is_file())
+            {
+                // Ignore an error, because a full disk must not prevent the rollback.
+                let _ = backup::save_removed(plan, &item.dest, &path);
+            }
+        }
+    }
+
     /// Restores each file to its saved version, and syncs it to disk. If one file fails, the other
     /// files are still restored.
     pub(crate) fn restore(&self) -> Result<(), WriteError> {

@@ -167,7 +167,7 @@ def test_doctor_and_hook_check_warn_of_a_hook_without_safeguards(programs, proce
     template = {"dest": str(site.shared / "a"), "inline": "{{ get('/config/vault/password') }}"}
     unsafe = {"verify": "true", "rollout": None, "on_failure": None, "healthy_for": None}
     file = site.commit(site.to_hook(key="/config/vault", templates=[template], **unsafe))
-    applied = site.ctl("apply", file, "--wait")
+    applied = site.attempt("apply", file, "--wait").stderr
 
     [host] = site.hosts
     wait_for(lambda: "fails `verify`" in site.attempt("doctor").stdout, "doctor warns", interval=0.5)

@@ -256,6 +256,9 @@ pub(crate) struct HistoryPage {
     /// the caller may read, and at members before 0.5.0.
     #[serde(default, rename = "isSecret", skip_serializing_if = "Option::is_none")]
     pub(crate) is_secret: Option<bool>,
+    /// The secret keys and prefixes at or below the queried key, as far as the caller may read them.
+    #[serde(default, rename = "secretBelow", skip_serializing_if = "Vec::is_empty")]
+    pub(crate) secret_below: Vec<String>,
 }
 
 /// A key whose values the history is to withhold.

@@ -9,7 +9,7 @@ use super::keys::HookKeys;
 use super::{Checker, Proposal};
 use crate::agent::hook::Hook;
 use crate::client::Client;
-use crate::fleet::history::{PlannedChange, WantedKeys};
+use crate::fleet::history::{HistoryQuery, PlannedChange, WantedKeys};
 use crate::fleet::hook_keys::{HookGroup, to_hook_name};
 use crate::fleet::report::inputs::RenderingHost;
 use crate::watched::tree::{clean, is_within};
@@ -82,6 +82,10 @@ impl Checker<'_> {
                 sources.insert(&copy.source.key);
             }
             sources.retain(|key| hook.is_changed || self.is_changed(key));
+            if sources.len() > 1 {
+                self.keep_possible_secrets(&copy.source.key, &mut sources)
+                    .await;
+            }
 
             if let Some(index) = copy.index
                 && let Some((finding, secret)) =
@@ -89,6 +93,23 @@ impl Checker<'_> {
             {
                 self.add(finding.at(secret));
             }
+        }
+    }
+
+    /// Removes the keys below `prefix` that are not secret, with one request instead of one for each.
+    async fn keep_possible_secrets(&self, prefix: &str, keys: &mut BTreeSet<&str>) {
+        if self.proposal.is_secret || is_within(&clean(prefix), SECRETS) {
+            return;
+        }
+
+        let query = HistoryQuery::last_change_of(self.proposal.wanted.api, prefix);
+        let Ok(page) = Box::pin(self.client.fetch_history(&query)).await else {
+            return;
+        };
+        // A member before 0.5.0 only says whether a change is secret.
+        let has_secret_change = page.changes.iter().any(|change| change.is_secret);
+        if !page.is_secret.unwrap_or(has_secret_change) {
+            keys.retain(|key| page.secret_below.iter().any(|mark| is_within(key, mark)));
         }
     }
 

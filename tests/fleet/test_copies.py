@@ -55,7 +55,6 @@ def test_random_bytes_and_500_files_arrive_exactly(programs, processes, api):
     choices = random.Random(1)
     ticket = choices.randbytes(100_000)
     tree = ODD_FILES | {"_next/_a" if api == "v3" else "a_": b"1"}
-    tree |= {f"d{n % 7}/e{n % 3}/{n}": choices.randbytes(choices.randrange(14_000)) for n in range(500 - len(tree))}
     write_tree(site.file.with_name("www"), tree)
 
     files = [
@@ -74,19 +73,24 @@ def test_random_bytes_and_500_files_arrive_exactly(programs, processes, api):
     assert (folder / "ticket").read_bytes() == b"\xff" + ticket
     assert read_tree(folder / "www") == tree
 
-    # An ordinary v2 response has the same text for all three tickets.
+    # An ordinary v2 response has the same text for all these tickets.
     apply(b"\xfe", status=5)
     assert (folder / "ticket").read_bytes() == b"\xff" + ticket
+
+    site.ctl(*(["v3", "put"] if api == "v3" else ["set"]), "--secret", f"{PREFIX}/www/7", stdin="hunter2")
+    changes = len(site.list_changes())
+    apply(b"\xfc", *(f"www/{n}: x" for n in range(2000)), status=REFUSED)
+    assert "limit of 2000 paths" in processes.read_log("apply")
+    assert f"gets the secret {PREFIX}/www/7," in processes.read_log("apply")
+    assert len(site.list_changes()) == changes
+
     (site.file.with_name("www") / "empty").unlink()
     del tree["empty"]
+    tree |= {f"d{n % 7}/e{n % 3}/{n}": choices.randbytes(choices.randrange(14_000)) for n in range(500 - len(tree))}
+    write_tree(site.file.with_name("www"), tree)
     apply(b"\xfd")
     assert (folder / "ticket").read_bytes() == b"\xfd" + ticket
     assert read_tree(folder / "www") == tree
-
-    changes = len(site.list_changes())
-    apply(b"\xfc", *(f"www/{n}: x" for n in range(1500)), status=REFUSED)
-    assert "limit of 2000 paths" in processes.read_log("apply")
-    assert len(site.list_changes()) == changes
 
 
 def test_a_local_hook_is_previewed_and_written(programs, processes, start_cluster):

@@ -114,14 +114,32 @@ impl Store {
             is_secret = Some(self.audit.is_secret(api, key));
         }
 
+        let mut secret_below = Vec::new();
+        if let Some(api) = query.api
+            && let Some(key) = keys[api as usize]
+        {
+            secret_below = self.list_secrets_below(api, key, &rights[api as usize]);
+        }
+
         HistoryPage {
             is_secret,
+            secret_below,
             changes,
             more: visible.next().is_some(),
             may_omit_newer,
             tracked,
             caller: String::new(),
         }
+    }
+
+    fn list_secrets_below(&self, api: Api, key: &str, rights: &KeyRights<'_>) -> Vec<String> {
+        let marks = self.audit.head.prefixes[api as usize].secret.iter();
+        let listed = marks.filter(|mark| {
+            is_at_or_below(mark.as_bytes(), key)
+                && (rights.permits_key(Permission::Read, mark.as_bytes())
+                    || rights.permits_prefix(Permission::Read, mark))
+        });
+        listed.map(str::to_owned).collect()
     }
 
     /// Converts a record to a history entry with its rollout outcome. Omits secret values unless the query asks for them.

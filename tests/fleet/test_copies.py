@@ -96,7 +96,7 @@ def test_random_bytes_and_500_files_arrive_exactly(programs, processes, api):
 def test_a_local_hook_is_previewed_and_written(programs, processes, start_cluster):
     member = start_cluster(size=1).members[0]
     site = Checkout(programs, processes.folder, members=[member])
-    host = HookHost(programs, processes, "w1", f"unix://{member.socket}")
+    host = HookHost(programs, processes, "w1", member.client_url)
     hooks = host.hook_file.parent
     secret = b"hunter2\xff"
     site.file.with_name("value").write_bytes(secret)
@@ -113,7 +113,7 @@ def test_a_local_hook_is_previewed_and_written(programs, processes, start_cluste
     files = [{"dest": str(host.file), "copy": f"{PREFIX}/value"}, {"dest": str(link), "link": "app.conf"}]
     host.configure(templates=None, files=files)
     host.ctl("hook", "check", "--dir", hooks)
-    assert host.hook("run", "app", "--dry-run", "--dir", hooks) == f"{host.file}: copy from its key\n{link}: link to app.conf\n"
+    assert host.hook("run", "app", "--once", "--dir", hooks) == f"{host.file}: copy from its key\n{link}: link to app.conf\n"
     host.hook("write", "app", "--dir", hooks)
     assert link.read_bytes() == secret
 

@@ -98,6 +98,8 @@ impl<'s> Program<'s> {
         findings::take();
 
         let result = self.evaluate(engine, input, mode);
+        // Take this first, because describing an error clears the trace.
+        let binary = trace::take_binary();
         let mut result =
             result.map_err(|error| RenderError::from_engine(input.name, &self.source.text, &error));
         if result.is_ok() {
@@ -114,7 +116,7 @@ impl<'s> Program<'s> {
         }
 
         findings.warnings.sort_by_key(|warning| warning.line);
-        findings.binary = trace::take_binary();
+        findings.binary = binary;
         findings.keys_read = trace::count_reads();
         trace::end();
         (result, findings)

@@ -344,3 +344,24 @@ def test_a_name_that_matches_nothing_gets_a_warning(site):
 
     host.configure(verify=VERIFY, services=["web"])
     wait_for(lambda: "wbe" not in site.attempt("doctor").stdout, "the correction ends the warning", interval=0.5)
+
+
+def test_a_service_stays_up_if_its_other_instance_dies_during_prepare(programs, processes):
+    site = Site(programs, processes, "v2", 2)
+    host = start_hook(site, services=["web"])
+    other = site.backends[1]
+    gate = host.flag("gate")
+
+    host.configure(verify=VERIFY, services=["web"], prepare="while [ -e gate ]; do sleep 0.1; done")
+    wait_for_log(host, "running prepare")
+    stop_announcer(other)
+    wait_for(lambda: not has_key(other), "the other instance is gone", interval=0.2)
+    gate.unlink()
+
+    wait_for_log(host, "no other instance")
+    assert has_key(host)
+    assert host.read_journal() == []
+
+    other.announce(QUICK_ANNOUNCER)
+    host.wait_for_count("begins", "first")
+    assert host.read_log().count("running prepare") == 1

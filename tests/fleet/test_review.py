@@ -171,7 +171,7 @@ def test_doctor_and_hook_check_warn_of_a_hook_without_safeguards(programs, proce
 
     [host] = site.hosts
     wait_for(lambda: "fails `verify`" in site.attempt("doctor").stdout, "doctor warns", interval=0.5)
-    checked = host.hook("check", "--dir", host.hook_file.parent)
+    checked = site.attempt("hook", "check", "--dir", host.hook_file.parent, "--state-dir", host.state).stderr
     for text in applied, site.attempt("doctor").stdout, checked:
         assert text.count("reaches all hosts at once, and stays there") == 1, text
         assert text.count("gets the secret /config/vault/password") == 1 and SECRET not in text, text

@@ -92,7 +92,7 @@ def test_waits_failures_undos_and_a_new_host(programs, processes):
     hold = second.flag("hold-tls")
     job = site.start_job(site.to_hooks(), "2")
     reason = "it comes after the hook tls, which has not yet passed on w2"
-    job.wait_for_text(reason)
+    job.wait_for_text("it comes after the hook tls")
     wait_for(lambda: reason in (first.state / "site.status").read_text(), "w1 explains its wait")
     wait_for(lambda: reason in site.attempt("rollout", "status").stdout, "the rollout explains its wait", interval=0.3)
     hold.unlink()

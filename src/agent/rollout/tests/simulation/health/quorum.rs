@@ -33,12 +33,18 @@ impl World {
 
     /// Returns how many peers of an instance must work while that instance is out.
     pub(super) fn count_required(&self, id: usize) -> usize {
+        self.count_required_among(id, self.hosts.len())
+    }
+
+    /// Returns that number for a service with `size` instances, of which there are at most five.
+    pub(super) fn count_required_among(&self, id: usize, size: usize) -> usize {
         if self.instances[id].service != Service::Web {
             return 1;
         }
         match self.deployments[0].min_healthy {
             None => 1,
-            Some(MinHealthy::Majority) if self.hosts.len() > 3 => 3,
+            Some(MinHealthy::Majority) if size > 3 => 3,
+            Some(MinHealthy::Majority) if size == 1 => 1,
             Some(MinHealthy::Majority | MinHealthy::Count(_)) => 2,
         }
     }

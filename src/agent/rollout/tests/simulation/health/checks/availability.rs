@@ -154,7 +154,16 @@ impl World {
         let remaining = self
             .peers(id)
             .filter(|peer| self.serves(*peer) || self.could_rely_on(*peer, granted));
-        let required = self.count_required(id);
+
+        // `host forget` declares that a member has left, until its instance serves again.
+        let has_left = |peer: &usize| {
+            let known_since = self.judge.instances[*peer].known_since;
+            self.judge.hosts[self.instances[*peer].host].forgotten_at > 0
+                && known_since.is_none_or(|known| known > granted)
+        };
+        let size = self.hosts.len() - self.peers(id).filter(has_left).count();
+
+        let required = self.count_required_among(id, size);
         required > 1 && remaining.count() < required
     }
 

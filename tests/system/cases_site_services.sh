@@ -122,7 +122,8 @@ scenario_site_own_service() {
   site_check_no_outage ""
   is "" cat "$(site_log)"
 
-  # Otherwise doctor would warn other scenarios of the stopped service for an hour.
+  # Otherwise doctor would warn other scenarios of the stopped service for an hour, and of its files.
+  for host in h4 h5; do host_run "$host" rm /etc/systemd/system/api.service /etc/etcd/announce.d/api.conf; done
   for host in h4 h5; do host_run "$host" systemctl restart etcd; done
   site_wait_until_redundant
 }

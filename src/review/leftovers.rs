@@ -26,7 +26,7 @@ impl DroppedPaths {
 
         let paths = describe_paths(&self.paths);
         Some(if self.are_pruned {
-            format!("removes {paths}, except what existed before the hook")
+            format!("removes {paths}, except what predates the hook or release 0.5.0")
         } else {
             format!("leaves {paths} on its hosts, because it has no `prune: true`")
         })

@@ -39,6 +39,8 @@ pub(super) enum Timer {
     /// A service went down after its host applied a change, or has not been announced again since
     /// the change.
     Lost(Group, String),
+    /// The service of [`Timer::Lost`] is down on hosts without the change too.
+    SharedLoss(Group, String),
     /// A service that went down after its host applied the change is healthy again.
     Recovered(Group, String),
     /// A host has taken over a role, such as database primary, after applying the change.

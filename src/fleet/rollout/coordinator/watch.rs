@@ -18,6 +18,10 @@ use crate::fleet::rollout::{Cause, Group};
 /// one outage.
 const LOSS_LIMIT: Duration = Duration::from_secs(30);
 
+/// How long hosts without the change must share a loss before its [`LOSS_LIMIT`] starts again.
+/// Otherwise, crash loops that coincide for a moment in each round would block the rollout forever.
+const SHARED_LOSS_MIN: Duration = Duration::from_secs(1);
+
 /// The maximum time that a host gets to switch roles, such as from replica to primary. Meanwhile,
 /// the loss of its old service does not halt the rollout.
 const PROMOTION_LIMIT: Duration = Duration::from_secs(5 * 60);
@@ -205,7 +209,11 @@ impl Watched<'_> {
             let peers = count_failing_peers(self.state, self.group, (self.host, lost), since);
             peers.failing > 0 && peers.failing >= peers.passing
         });
-        let is_overdue = !is_shared && timers.elapsed(self.timer(Timer::Lost)) >= LOSS_LIMIT;
+        let is_excused =
+            is_shared && timers.elapsed(self.timer(Timer::SharedLoss)) >= SHARED_LOSS_MIN;
+        let has_lasted = !is_excused && timers.elapsed(self.timer(Timer::Lost)) >= LOSS_LIMIT;
+        let is_overdue = has_lasted && !is_shared;
+
         if instance.health != Health::Failed {
             if timers.elapsed(self.timer(Timer::Recovered)) >= LOSS_LIMIT {
                 // The service has recovered, so reset the outage timer. The host's services share

@@ -395,9 +395,9 @@ impl<'a> KnownHook<'a> {
         // has them if it applied the change in its latest turn.
         let has_passed_turn = participant.applied_index >= Some(participant.began_index);
         // The files are also intact if the host applied this change, then began another turn, and
-        // went back to waiting without overwriting any file.
+        // went back to waiting or failed a check without overwriting any file.
         let has_returned_turn = !has_passed_turn
-            && participant.state.phase() == Phase::Waiting
+            && matches!(participant.state.phase(), Phase::Waiting | Phase::Rejected)
             && !participant.has_lost_passed_files
             && participant.applied_index > Some(since);
         let is_last_change =

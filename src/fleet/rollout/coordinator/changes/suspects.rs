@@ -64,7 +64,8 @@ impl<'a> Incident<'a> {
                 && participant.succeeded_file != halt.hook.file;
             is_unproven || participant.is_edit(&halt.view)
         });
-        let has_local_edit = hook.hook_key().is_none() && (halt.is_of_file || has_edited_file);
+        let has_local_edit = hook.hook_key().is_none()
+            && (halt.is_of_file || has_edited_file || is_edit_elsewhere(rollout, halt));
         let has_edited_template = hook.was_edited_at(halt);
 
         // Find the store index of the rollout's last success.
@@ -257,6 +258,20 @@ impl<'a> Incident<'a> {
         let has_never_succeeded = self.baseline == 0 && change.undoes.is_none();
         change.since < self.index && (values.before.is_none() || has_never_succeeded)
     }
+}
+
+/// Returns whether another host reveals a local edit that the host of `halt` is too old to mention.
+/// That other host has passed with the halted values, and now renders the halted files from them.
+fn is_edit_elsewhere(rollout: &Rollout, halt: &Halt) -> bool {
+    halt.hook.is_edited.is_none()
+        && rollout.participants.values().any(|participant| {
+            let wants_halted_files = participant
+                .wanted()
+                .is_some_and(|wanted| wanted.is_like(&halt.view));
+            wants_halted_files
+                && participant.has_passed_with(&halt.view)
+                && participant.is_edit(&halt.view)
+        })
 }
 
 /// Returns the newest store index at which the host of `halt` is stuck with the halted values.

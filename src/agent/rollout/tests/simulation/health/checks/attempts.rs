@@ -123,6 +123,12 @@ impl World {
     pub(super) fn note_failed_attempt(&mut self, id: usize) {
         let hook = &self.hooks[id];
         self.judge.attempts[id].fail(hook.index, hook.wanted);
+
+        // The same values may have been written again since the turn began with them.
+        let grant = &self.judge.grants[id];
+        if grant.config == hook.wanted && grant.index > self.judge.attempts[id].proven_index {
+            self.judge.attempts[id].fail(grant.index, grant.config);
+        }
     }
 
     pub(crate) fn note_plain_attempt(

@@ -111,6 +111,20 @@ fn rollouts_keep_their_promises_in_an_unhealthy_fleet() {
 }
 
 #[test]
+fn rare_situations_keep_the_promises() {
+    for (seed, situation) in [
+        (41_255, "an old agent gets a bad template in a rollout"),
+        (42_753, "a rejected change follows the loss of a service"),
+        (43_826, "crash loops coincide for moments"),
+        (43_892, "values are written again during their turn"),
+    ] {
+        if let Err(violation) = World::new(seed, Rules::Current).run() {
+            panic!("{situation}: {}", violation.detail);
+        }
+    }
+}
+
+#[test]
 fn the_rules_of_cluster_version_5_break_the_promises() {
     for promise in [
         Promise::KeepsLastInstance,

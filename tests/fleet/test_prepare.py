@@ -35,6 +35,19 @@ def test_a_changed_text_runs_before_the_files_unless_an_undo_brings_it_back(prog
     assert group.change(wrong, "5", status=5) == [("w1", "fetch4", "A4"), ("w1", "wrong", "A5"), ("w1", "start", "A4")]
 
 
+def test_an_undo_does_not_run_the_earlier_text_on_a_host_that_joined_later(programs, processes):
+    group = HookGroup(programs, processes, "v2")
+    for value in "12":
+        group.change(group.to_hook(prepare=to_step(f"fetch{value}")), value)
+    change = json.loads(group.ctl("-o", "json", "history", "/hooks"))["changes"][0]
+    late = group.add_host("w2")
+    late.wait_until_settled("A2")
+
+    group.ctl("undo", str(change["id"]), "--wait")
+    late.wait_until_settled("A1")
+    assert [step for host, step, _ in group.read_steps() if host == "w2"] == ["fetch2", "start", "start"]
+
+
 def test_the_canary_prepares_alone_and_repeats_it_after_a_crash_and_a_failure_restarts_nothing(programs, processes):
     pair = HookGroup(programs, processes, "v2", size=2)
     wide = {"at-once": 2}

@@ -14,7 +14,7 @@ use crate::agent::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::unconfined;
 use crate::agent::rollout::deployer::Trial;
-use crate::agent::rollout::preparation::PrepareNeed;
+use crate::agent::rollout::preparation::{HookEdit, PrepareNeed};
 use crate::fleet::history::HistoryQuery;
 
 /// The polling interval while another hook of this host runs its `prepare`.
@@ -35,15 +35,16 @@ impl Guard {
             return Err(ApplyError::Prepare(Arc::clone(error)));
         }
 
-        let is_due = match self.attempt.record.preparation.find_need(&command) {
-            PrepareNeed::None => false,
-            PrepareNeed::UnlessUndo => !self.attempt.may_be_undo().await?,
-            PrepareNeed::Run => true,
-        };
+        let need = self.attempt.record.preparation.find_need(&command);
+        let is_due = self.attempt.is_prepare_due(need).await?;
         if is_due {
             self.attempt.execute_prepare().await?;
             self.attempt.record.preparation.note_run(&command);
             self.attempt.save().await?;
+        } else if need == PrepareNeed::UnlessEarlier {
+            self.print(
+                "warning: skipping prepare after an undo, although this host has run only a later one; to run it, change its text",
+            );
         } else {
             self.print("skipping prepare, which has already run on this host");
         }
@@ -85,10 +86,10 @@ impl Guard {
 }
 
 impl Attempt {
-    /// Returns whether an undo may have changed the hook's key since the hook last passed here.
-    async fn may_be_undo(&self) -> Result<bool, ApplyError> {
-        let Some(source) = &self.plan.hook.source else {
-            return Ok(false);
+    /// Returns whether `prepare` must run, which may depend on the history of the hook's key.
+    async fn is_prepare_due(&self, need: PrepareNeed) -> Result<bool, ApplyError> {
+        let (Some(source), true) = (&self.plan.hook.source, need.depends_on_edits()) else {
+            return Ok(need != PrepareNeed::None);
         };
 
         let query = HistoryQuery {
@@ -101,15 +102,18 @@ impl Attempt {
                 "cannot read the history of {key} for prepare: {cause}"
             ))
         };
-        let mut changes = match timeout(REQUEST_TIMEOUT, self.client.fetch_history(&query)).await {
+        let changes = match timeout(REQUEST_TIMEOUT, self.client.fetch_history(&query)).await {
             Ok(Ok(page)) => page.changes,
             Ok(Err(error)) => return Err(postpone(error.to_string())),
             Err(_) => return Err(postpone(String::from("no response"))),
         };
 
-        // Without a recorded change, a restore from backup may have brought the text back.
-        changes.retain(|change| change.index > self.record.index);
-        Ok(changes.is_empty() || changes.iter().any(|change| change.undoes.is_some()))
+        let edits = Vec::from_iter(changes.iter().map(|change| HookEdit {
+            id: change.id,
+            undoes: change.undoes,
+            is_new: change.index > self.record.index,
+        }));
+        Ok(need.is_due(&edits))
     }
 
     async fn execute_prepare(&self) -> Result<(), ApplyError> {

@@ -268,6 +268,13 @@ fn enqueue(
 
     if let Some(earlier) = &participant.request {
         request.ticket = earlier.ticket;
+    } else if participant.hook.must_prepare
+        && participant.is_changing()
+        && condition == Condition::Working
+    {
+        // The hook has started again in its turn, as it does when `prepare` creates an owner. Keep
+        // it first, so that no other host prepares before this one has tried the result.
+        request.ticket = Ticket::new(0);
     }
     if let Some(wanted) = &request.wanted
         && condition != Condition::Unfinished

@@ -329,3 +329,14 @@ fn down_hosts_take_turns_together_unless_they_have_an_untried_prepare() {
         assert_eq!(site.ask("wide2", 2) == "ok", !must_prepare);
     }
 }
+
+#[test]
+fn a_hook_that_starts_again_after_prepare_stays_the_canary() {
+    let mut site = Site::new(6, "a b");
+    site.facts.must_prepare = true;
+
+    for _ in 0..2 {
+        assert_eq!(site.ask("b", 2), "ok");
+        assert_ne!(site.ask("a", 2), "ok");
+    }
+}

@@ -100,8 +100,13 @@ fn finish_rollout(
     }
 
     let common = find_common_values(state, rollout);
+    // A restart changes no values, so common values do not show that all hosts have had their turn.
+    let awaits_restart = rollout.participants.iter().any(|(host, participant)| {
+        participant.owed_restart().is_some() && is_expected(state, host, participant)
+    });
+    let is_complete = common.is_some() && !awaits_restart;
     let ends = rollout.state != RolloutState::Idle
-        && (common.is_some() || timers.elapsed(Timer::Quiet(group.clone())) >= QUIET_LIMIT);
+        && (is_complete || timers.elapsed(Timer::Quiet(group.clone())) >= QUIET_LIMIT);
     let proven = if ends {
         common.or_else(|| find_rolled_values(rollout))
     } else {

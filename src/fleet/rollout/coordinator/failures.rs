@@ -142,7 +142,12 @@ pub(super) fn record_lost_service(
         && rollout
             .others(host)
             .all(|(_, other)| other.has_passed_with(&view));
-    let blame = if Rule::Recovery.applies() && rollout.is_known_good(&view) && !has_same_values {
+    // A restart is no return to earlier values, even if an absent host still has other ones.
+    let is_restart = rollout.others(host).any(|(_, other)| {
+        other.owed_restart().is_some() && other.wanted().is_some() && other.has_passed_with(&view)
+    });
+    let is_recovery = rollout.is_known_good(&view) && !has_same_values && !is_restart;
+    let blame = if Rule::Recovery.applies() && is_recovery {
         // The keys have returned to values that worked before, so the host might be at fault.
         blame_in_recovery(rollout, host, &view)
     } else {

@@ -98,3 +98,27 @@ fn hosts_that_cannot_restart_are_named() {
     assert!(restart(&mut site, "x").contains("no `command` on c"));
     assert_eq!(site.table.state().find_restart("x"), None);
 }
+
+#[test]
+fn a_service_that_dies_after_its_restart_halts_a_slow_host_while_another_is_outdated() {
+    let mut site = upgrade(backends("a b c d"), "a b c d");
+    site.switch_off("d");
+    for host in ["a", "b", "c"] {
+        site.update(host, 2);
+    }
+    site.wait(10);
+
+    assert_eq!(restart(&mut site, "x"), "ok");
+    site.facts.restarted = Some("x".to_owned());
+    site.update("a", 2);
+    site.facts.restarted = None;
+    site.wait(5);
+
+    site.report("a", Down);
+    assert!(site.ask("b", 2).contains("a has lost"));
+    site.wait(40);
+    assert!(
+        site.ask("b", 2)
+            .contains("went down after the host had passed")
+    );
+}

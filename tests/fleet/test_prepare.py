@@ -87,6 +87,7 @@ def test_it_may_create_the_owner_the_directory_and_the_check(programs, processes
     host.configure(prepare="mkdir -p shop && ln -sf /bin/true shop/check", **settings).start()
     wait_for(lambda: 'user "shop" not found, although prepare' in host.read_log(), "the hook names the missing owner")
     assert not file.exists()
+    assert "create-dirs" not in host.read_log()
 
     host.configure(prepare="echo shop:x:4242:4242::/:/bin/false >>passwd", **settings)
     host.wait_for_count("serves", "first", 2)

@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use super::link;
 use super::output::{self, NEW};
 use super::plan::{BALANCER_WARNING, FilePlan, StatePlan};
+use super::storage::record::RenderRecord;
 
 impl StatePlan {
     /// Returns the warnings for `hook check`, and for the log when the hook starts.
@@ -18,7 +19,9 @@ impl StatePlan {
         if self.at_once.is_some() && self.follows_services() {
             warnings.push(BALANCER_WARNING.to_owned());
         }
-        if let Some(Err(missing)) = self.hook_check().map(|check| check.check()) {
+        if let Some(Err(missing)) = self.hook_check().map(|check| check.check())
+            && !self.awaits_prepare()
+        {
             warnings.push(missing.to_string());
         }
 
@@ -30,13 +33,19 @@ impl StatePlan {
         warnings
     }
 
+    /// Returns whether `prepare` may still create missing programs and directories.
+    fn awaits_prepare(&self) -> bool {
+        self.hook.prepare.is_some() && self.must_prepare(&RenderRecord::peek(&self.state))
+    }
+
     fn warn_of_paths(&self, file: &FilePlan) -> Vec<String> {
         let dest = file.dest.display();
         let mut warnings = Vec::from_iter(link::warn(&file.dest, file.mode));
 
         for place in file.list_places() {
             let is_created = file.creates_dirs || self.owns_directory_of(&place);
-            if !is_created && place.parent().is_some_and(|directory| !directory.is_dir()) {
+            let is_missing = place.parent().is_some_and(|directory| !directory.is_dir());
+            if is_missing && !is_created && !self.awaits_prepare() {
                 warnings.push(output::missing_directory(&place).to_string());
             }
         }

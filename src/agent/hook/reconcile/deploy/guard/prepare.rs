@@ -15,7 +15,7 @@ use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::unconfined;
 use crate::agent::rollout::deployer::Trial;
 use crate::agent::rollout::preparation::{HookEdit, PrepareNeed};
-use crate::fleet::history::HistoryQuery;
+use crate::fleet::history::{HistoryEntry, HistoryQuery};
 
 /// The polling interval while another hook of this host runs its `prepare`.
 const LOCK_EVERY: Duration = Duration::from_millis(100);
@@ -94,6 +94,7 @@ impl Attempt {
 
         let query = HistoryQuery {
             limit: Some(SEARCHED_CHANGES_MAX),
+            values: true,
             ..HistoryQuery::last_change_of(source.api, &source.key)
         };
         let postpone = |cause: String| {
@@ -108,12 +109,30 @@ impl Attempt {
             Err(_) => return Err(postpone(String::from("no response"))),
         };
 
+        let passed = self.find_passed_index(&changes);
         let edits = Vec::from_iter(changes.iter().map(|change| HookEdit {
             id: change.id,
             undoes: change.undoes,
-            is_new: change.index > self.record.index,
+            is_new: change.index > passed,
         }));
         Ok(need.is_due(&edits))
+    }
+
+    /// Returns the index up to which the hook has passed with `changes`, which are newest first.
+    fn find_passed_index(&self, changes: &[HistoryEntry]) -> u64 {
+        let index = self.record.index;
+        let next = changes.iter().rfind(|change| change.index > index);
+        let (Some(next), Some(passed)) = (next, &self.record.hook) else {
+            return index;
+        };
+
+        // A v2 change spans several indices, and the hook may have recorded one of the earlier ones.
+        let mut written = next.keys.iter().filter_map(|diff| diff.after.as_deref());
+        if written.any(|text| text == passed.text.as_bytes()) {
+            next.index
+        } else {
+            index
+        }
     }
 
     async fn execute_prepare(&self) -> Result<(), ApplyError> {

@@ -211,3 +211,18 @@ def test_a_template_that_is_being_copied_is_not_deployed_empty(host):
     # A template that stays empty is meant to be.
     source.write_text("")
     host.wait_for_count("serves", "")
+
+
+def test_a_file_that_cannot_be_replaced_does_not_block_the_hook_after_a_revert(host):
+    free, fixed = host.folder / "conf.d/free", host.folder / "conf.d/fixed"
+    fixed.write_text("one")
+    host.wrapper = ["unshare", "--mount", "sh", "-ec", 'mount --bind -o ro "$0" "$0"; exec "$@"', str(fixed)]
+    start(host, {"dest": free}, {"dest": fixed}, on_failure=None)
+    host.wait_for("up to date", "one")
+
+    host.put("two")
+    host.wait_for("failing", "one", "Read-only file system")
+
+    host.put("one")
+    host.wait_for("up to date", "one")
+    assert (free.read_text(), sorted(os.listdir(free.parent))) == ("one", ["fixed", "free"])

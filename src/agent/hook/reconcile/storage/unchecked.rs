@@ -287,7 +287,12 @@ fn restore_old_file(dest: &Path, old: OldFile) -> io::Result<()> {
             if directory::exists(&kept) || directory::exists(&target) {
                 directory::remove_unless_filled(&target)?;
             }
-            output::install(&kept, &target)?;
+            // An immutable or read-only file cannot be restored, but it was never replaced either.
+            if let Err(error) = output::install(&kept, &target)
+                && !is_copy_of(&kept, &target).unwrap_or(false)
+            {
+                return Err(error);
+            }
         }
         OldFile::Directory { mode, user, group } if directory::exists(&target) => {
             let owner = Owner {
@@ -305,8 +310,18 @@ fn restore_old_file(dest: &Path, old: OldFile) -> io::Result<()> {
     // - `dest` was never replaced. Both paths then link to the same file, so the rename does
     //   nothing.
     // - `dest` is a mount point, so the content was copied instead.
-    remove_if_exists(&kept)?;
+    directory::remove_unless_filled(&kept)?;
     sync_directory_of(&target)
+}
+
+/// Returns whether two files have the same content, mode and owner.
+fn is_copy_of(copy: &Path, original: &Path) -> io::Result<bool> {
+    let read_access = |path: &Path| {
+        path.symlink_metadata()
+            .map(|found| (found.mode(), found.uid(), found.gid()))
+    };
+    Ok(read_access(copy)? == read_access(original)?
+        && output::read_file(copy)? == output::read_file(original)?)
 }
 
 fn remove_journal(plan: &StatePlan) -> Result<(), WriteError> {

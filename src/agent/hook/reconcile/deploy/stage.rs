@@ -126,6 +126,20 @@ pub(crate) fn prepare_commit(
     index: u64,
     is_installed: bool,
 ) -> Result<(), WriteError> {
+    save_old_files(plan, new, is_installed)?;
+
+    if new.iter().any(|file| file.old_digest.is_none()) {
+        OwnedPaths::update(plan, |owned| owned.mark_created(new, index))?;
+    }
+    Ok(())
+}
+
+/// Saves the files that `new` removes, and the replaced files that are marked for a backup.
+pub(crate) fn save_old_files(
+    plan: &StatePlan,
+    new: &[NewFile],
+    is_installed: bool,
+) -> Result<(), WriteError> {
     for file in new.iter().filter(|file| !file.was_directory) {
         let kept = to_kept_path(&file.old);
         let old: &Path = if is_installed {
@@ -138,16 +152,19 @@ pub(crate) fn prepare_commit(
             continue;
         }
 
+        let is_removed = match file.operation {
+            Operation::PutFile => false,
+            // A new target must not overwrite the copy of the file that the link once replaced.
+            Operation::PutLink => !old.is_symlink(),
+            Operation::PutDirectory | Operation::Adjust(..) | Operation::Remove => true,
+        };
+
         let failed = |error| file.error(error);
-        if !matches!(file.operation, Operation::PutFile) {
+        if is_removed {
             backup::save_removed(plan, &file.dest, old).map_err(failed)?;
         } else if file.is_backed_up {
             backup::save(plan, &file.dest, old).map_err(failed)?;
         }
-    }
-
-    if new.iter().any(|file| file.old_digest.is_none()) {
-        OwnedPaths::update(plan, |owned| owned.mark_created(new, index))?;
     }
     Ok(())
 }

@@ -491,6 +491,19 @@ fn a_link_leads_no_write_or_removal_out_of_a_directory() {
 }
 
 #[test]
+fn a_file_that_a_link_replaced_stays_saved_when_the_target_changes() {
+    let host = Host::new(&["found"]);
+    for target in ["first", "second"] {
+        let link = Content::Link(PathBuf::from(target));
+        let paths = Paths::from([(PathBuf::from("found"), (link, None))]);
+        host.change(&paths, Course::Passes).expect("applied");
+    }
+
+    let saved = locate_removed(&host.plan(&Paths::new()), &host.etc("found")).expect("a path");
+    assert_eq!(fs::read_to_string(saved).expect("saved"), "found");
+}
+
+#[test]
 fn another_name_for_the_same_file_is_no_removal() {
     let host = Host::new(&["usr/"]);
     symlink("usr", host.etc("lib")).expect("linked");

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::apply::{ApplyError, Attempt, Change, TrialRecovery, in_thread};
+use super::stage::save_old_files;
 use crate::agent::hook::environment::hook_variables;
 use crate::agent::hook::reconcile::output::{Content, Rendered, open_file, to_digests};
 use crate::agent::hook::reconcile::rendering::prepare::Prepared;
@@ -157,8 +158,18 @@ impl Attempt {
             return Ok(false);
         }
 
+        // A repair is no new version, so it keeps the backups and saves only what it removes.
+        let mut new = change.new;
+        for file in &mut new {
+            file.is_backed_up = false;
+        }
+
         let plan = Arc::clone(&self.plan);
-        in_thread(move || install_all(plan, &change.new)).await?;
+        in_thread(move || {
+            save_old_files(&plan, &new, false)?;
+            install_all(plan, &new)
+        })
+        .await?;
         (self.print)(Some(&self.plan.name), "restored the last good files");
         Ok(true)
     }

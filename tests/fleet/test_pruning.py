@@ -82,3 +82,20 @@ def test_all_kinds_of_paths_are_rolled_back_and_repaired(programs, processes, st
     (host.folder / "upgraded").rename(default)
     wait_for(is_right, "the rollback is repaired")
     assert Path(f"{host.state}/removed{default}~").read_text() == "upgraded"
+
+
+def test_a_file_that_stays_in_the_tree_of_another_hook_is_named(programs, processes, start_cluster):
+    host = HookHost(programs, processes, "h", start_cluster(size=1, election_ms=None).members[0].client_url)
+    www = host.folder / "www"
+    www.mkdir()
+    host.put("one")
+    host.put("index", "www/index")
+    host.configure(files=[{"dest": str(www / "extra"), "inline": "x"}], prune=True)
+    tree = host.hook_file.with_name("tree.yaml")
+    tree.write_text(f"key: /config/app\nfiles: [{{dest: {www}, copy-dir: /config/app/www}}]")
+    tree.chmod(0o644)
+    host.start().wait_until_settled("one")
+    wait_for((www / "index").exists, "the tree is copied")
+
+    host.configure(prune=True)
+    wait_for(lambda: f"has left {www}/extra" in host.read_log(), "the hook warns")

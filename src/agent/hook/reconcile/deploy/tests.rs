@@ -504,6 +504,17 @@ fn a_file_that_a_link_replaced_stays_saved_when_the_target_changes() {
 }
 
 #[test]
+fn a_dropped_path_that_is_still_in_use_is_no_leftover() {
+    let host = Host::new(&["usr/"]);
+    symlink("usr", host.etc("lib")).expect("linked");
+    host.apply(&["d/", "d/a", "lib/a"]);
+    host.apply(&["d/a", "usr/a"]);
+
+    let left = list_left(&host.plan(&Paths::new()).state);
+    assert!(left.is_empty(), "{left:?}");
+}
+
+#[test]
 fn another_name_for_the_same_file_is_no_removal() {
     let host = Host::new(&["usr/"]);
     symlink("usr", host.etc("lib")).expect("linked");

@@ -50,6 +50,11 @@ pub(crate) fn declare(plans: &[&StatePlan]) {
 /// Returns the hook that has `resolved` as a destination or in a copied tree, unless that is the
 /// hook with the state file `state`. Of nested destinations, the innermost counts.
 pub(crate) fn find_declaring_hook(state: &Path, resolved: &Path) -> Option<String> {
+    find_declared_item(state, resolved).map(|(hook, _)| hook)
+}
+
+/// Does the same as [`find_declaring_hook`], and also returns the resolved `dest` of the item.
+pub(crate) fn find_declared_item(state: &Path, resolved: &Path) -> Option<(String, PathBuf)> {
     let declared = DECLARED.lock().unwrap_or_else(PoisonError::into_inner);
     let innermost = declared
         .iter()
@@ -57,7 +62,7 @@ pub(crate) fn find_declaring_hook(state: &Path, resolved: &Path) -> Option<Strin
             item.resolved == resolved || item.is_tree && resolved.starts_with(&item.resolved)
         })
         .max_by_key(|item| (item.resolved.as_os_str().len(), item.state == state))?;
-    (innermost.state != state).then(|| innermost.hook.clone())
+    (innermost.state != state).then(|| (innermost.hook.clone(), innermost.resolved.clone()))
 }
 
 /// Refuses a path in a copied tree that another hook writes. Only the tree's root has a lock.

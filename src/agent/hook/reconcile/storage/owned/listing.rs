@@ -58,11 +58,21 @@ pub(crate) fn list_present(state: &Path) -> Vec<PathBuf> {
 
 fn list_existing(state: &Path, is_listed: impl Fn(&Path, &OwnedPath) -> bool) -> Vec<PathBuf> {
     let mut paths = OwnedPaths::peek(state).paths;
-    paths.retain(|dest, path| is_listed(dest, path) && path.is_at(dest));
+
+    // A dropped path is still in use if it contains a named path, or is another name for one.
+    let mut needed = BTreeSet::<PathBuf>::new();
+    for (dest, path) in &paths {
+        if path.state == PathState::Named && !is_listed(dest, path) {
+            needed.extend(path.resolved.ancestors().map(Path::to_path_buf));
+        }
+    }
+    paths.retain(|dest, path| {
+        is_listed(dest, path) && !needed.contains(&path.resolved) && path.is_at(dest)
+    });
 
     if !paths.is_empty() {
         let neighbors = Neighbors::read(state);
-        paths.retain(|_, path| !neighbors.have_taken(path));
+        paths.retain(|_, path| !neighbors.have_taken(path) || neighbors.only_surround(path));
     }
     paths.into_keys().collect()
 }

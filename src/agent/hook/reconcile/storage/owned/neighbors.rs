@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::{EXTENSION, OwnedPath, OwnedPaths};
-use crate::agent::hook::reconcile::storage::claim::find_declaring_hook;
+use crate::agent::hook::reconcile::storage::claim::{find_declared_item, find_declaring_hook};
 
 /// The records of the other hooks in a state directory, including removed hooks.
 pub(super) struct Neighbors {
@@ -44,6 +44,13 @@ impl Neighbors {
         let other = self.paths.get(&path.resolved);
         other.is_some_and(|other| other.named_at_ms >= path.named_at_ms)
             || find_declaring_hook(&self.state, &path.resolved).is_some()
+    }
+
+    /// Returns whether `path` lies in a tree that another hook has copied without it.
+    pub(super) fn only_surround(&self, path: &OwnedPath) -> bool {
+        !self.paths.contains_key(&path.resolved)
+            && find_declared_item(&self.state, &path.resolved)
+                .is_some_and(|(_, root)| self.paths.contains_key(&root))
     }
 
     /// Makes `path` the successor of another hook's record of the same file, if there is one.

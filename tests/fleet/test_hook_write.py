@@ -182,3 +182,12 @@ def test_the_client_configuration_is_read(programs, processes):
     command = [programs / "etcdctl", "--config", config, "hook", "write", "--dir", processes.folder, "--wait", "0", "app"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT, check=False)
     assert done.returncode != 0 and "no_such_setting" in done.stderr
+
+
+def test_more_paths_than_the_soft_limit_of_open_files_are_written(host):
+    links = [host.folder / f"link{number}" for number in range(40)]
+    host.configure(files=[{"dest": str(link), "link": "app.conf"} for link in links])
+    host.etcdctl = ["prlimit", "--nofile=64:", *host.etcdctl]
+
+    write(host)
+    assert {link.read_text() for link in links} == {"one"}

@@ -58,6 +58,9 @@ pub(super) fn run(
     std::fs::create_dir_all(state)
         .map_err(|error| Exit::usage(format!("cannot create {}: {error}", state.display())))?;
 
+    // Each staged path of a copied tree keeps a descriptor open.
+    crate::agent::hook::raise_open_files();
+
     let seconds = matches.get_one("wait").copied().unwrap_or(WAIT_SECONDS);
     let deadline = Instant::now() + Duration::from_secs(seconds.min(WAIT_SECONDS_MAX));
 

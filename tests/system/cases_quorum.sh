@@ -98,6 +98,7 @@ case_quorum() {
   within 180 host_run h2 grep -v "$boot" /proc/sys/kernel/random/boot_id
   within 120 reboot_is_free
   for host in h2 h3 h4; do
+    # shellcheck disable=SC2016 # Expanded on the host.
     within 60 host_run "$host" 'grep -z =2000 "/proc/$(systemctl show -P MainPID kv)/environ"'
   done
   is "kept-h2 kept-h2 kept-h3 kept-h4" bash -c "sort '$stops' | xargs"

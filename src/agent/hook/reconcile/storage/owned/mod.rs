@@ -21,7 +21,9 @@ use super::record::RenderRecord;
 use crate::agent::hook::event::state::replace_file;
 use crate::agent::hook::reconcile::keys::tree::Tree;
 use crate::agent::hook::reconcile::output::directory::resolve;
-use crate::agent::hook::reconcile::output::{Content, NewFile, Rendered, WriteError, fault_point};
+use crate::agent::hook::reconcile::output::{
+    Content, NewFile, Rendered, WriteError, fault_point, remove_temporaries,
+};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::schema::directory::check_private_file;
 use crate::fleet::rollout::Gap;
@@ -296,7 +298,15 @@ impl OwnedPaths {
             if !exists || path.state == PathState::Removing {
                 path.created = None;
             }
+
             if path.state == PathState::Removing {
+                // Remember the path while its hidden copy remains, because nothing else would find that.
+                if resolve(dest) == path.resolved
+                    && dest.parent().is_some_and(Path::is_dir)
+                    && remove_temporaries(dest).is_err()
+                {
+                    return true;
+                }
                 path.state = PathState::Left;
             }
             exists || path.state == PathState::Named

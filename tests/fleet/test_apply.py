@@ -119,10 +119,7 @@ def test_export_refuses_only_what_apply_would_not_restore(site):
     site.ctl("apply", site.file)
     site.put("/single", "1")
     assert "it is a key" in site.ctl(*EXPORT[:-1], "/single", status=4)
-    if site.api == "v2":
-        assert "not UTF-8" in site.ctl(*EXPORT, status=4)
-    else:
-        assert site.ctl(*EXPORT) == site.file.read_text()
+    assert site.ctl(*EXPORT) == site.file.read_text()
     site.ctl("v3", "put", f"{PREFIX}/folder/", "x")
     assert ("choose with --api" in site.attempt(*EXPORT).stderr) == (site.api == "v2")
     assert '"/config/app/folder/"' in site.ctl(*EXPORT, "--api", "v3", status=4)

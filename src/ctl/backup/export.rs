@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::data_dir;
 use super::dump::{self, Dump, FORMAT, FORMAT_WITH_V3, Saved};
-use super::keys_format::{list_doubtful, remove_confirmed, to_keys_file};
+use super::keys_format::{list_doubtful, remove_confirmed, take_exact, to_keys_file};
 use super::v3::order::Order;
 use super::v3::{self, Apis, Keyspace};
 use crate::client::error_code::{NOT_FOUND, UNAUTHORIZED};
@@ -111,7 +111,8 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         if !is_keys_file {
             return save(&dump, file);
         }
-        return save_text(to_keys_file(&dump, prefix, &list_doubtful(&dump))?);
+        let doubtful = list_doubtful(&dump);
+        return save_text(to_keys_file(&dump, prefix, &doubtful, Vec::new())?);
     }
     session::run_v3(global, async |session| {
         let mut progress = Progress::new();
@@ -132,10 +133,12 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             return save(&dump, file);
         }
         let mut doubtful = list_doubtful(&dump);
-        if !matches.get_flag("local") {
+        let is_local = matches.get_flag("local");
+        let exact = take_exact(&session.client, &dump.prefix, is_local, &mut doubtful).await?;
+        if !is_local {
             remove_confirmed(&session.client, &dump.prefix, &mut doubtful).await;
         }
-        save_text(to_keys_file(&dump, prefix, &doubtful)?)
+        save_text(to_keys_file(&dump, prefix, &doubtful, exact)?)
     })
 }
 

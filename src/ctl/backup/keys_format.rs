@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::dump::{Dump, Saved};
 use crate::api::Api;
-use crate::client::Client;
+use crate::client::{Client, ExactValues, Get};
 use crate::ctl::Exit;
 use crate::ctl::terminal::diff::to_safe_line;
 use crate::fleet::history::WantedKeys;
 use crate::host::stderr;
 use crate::keys_file::{format_keys_file, list_parents};
+use crate::util::lossy::lossy;
 use crate::util::plural::counted;
 
 /// The keys of one keyspace that a keys file owns.
@@ -27,6 +28,38 @@ pub(super) fn list_doubtful(dump: &Dump) -> BTreeMap<&str, &str> {
         key.contains(char::REPLACEMENT_CHARACTER) || value.contains(char::REPLACEMENT_CHARACTER)
     });
     keys
+}
+
+/// Returns the bytes of the doubtful values, and removes their keys from `doubtful`. Only members
+/// since 0.5.0 send these bytes.
+pub(super) async fn take_exact(
+    client: &Client,
+    prefix: &str,
+    is_local: bool,
+    doubtful: &mut BTreeMap<&str, &str>,
+) -> Result<ExactValues, Exit> {
+    if doubtful.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let get = Get {
+        recursive: true,
+        hidden: true,
+        quorum: !is_local,
+        ..Get::default()
+    };
+    let response = client.send(&get.request_exactly(prefix)).await?;
+
+    let mut exact = Vec::new();
+    for (key, value) in response.read_exact_values()? {
+        // Compare the texts, because the value may have changed since the first listing.
+        let is_same = doubtful.get(key.as_str()).copied() == Some(&*lossy(&value));
+        if is_same && !key.contains(char::REPLACEMENT_CHARACTER) {
+            doubtful.remove(key.as_str());
+            exact.push((key, value));
+        }
+    }
+    Ok(exact)
 }
 
 /// Removes the keys for which a member confirms these bytes. Other servers cannot.
@@ -62,6 +95,7 @@ pub(super) fn to_keys_file(
     dump: &Dump,
     prefix: &str,
     doubtful: &BTreeMap<&str, &str>,
+    exact: ExactValues,
 ) -> Result<String, Exit> {
     let has_v2 = dump.nodes.iter().any(|node| node.value.is_some());
     let (api, prefix) = match &dump.v3 {
@@ -86,6 +120,10 @@ pub(super) fn to_keys_file(
         Api::V2 => select_v2(dump),
         Api::V3 => select_v3(dump),
     };
+    for (key, value) in exact {
+        owned.values.insert(key.into_bytes(), value.to_vec());
+    }
+
     if owned.values.remove(prefix.as_bytes()).is_some() {
         if owned.values.is_empty() {
             return Err(refuse("it is a key; name its directory".to_owned()));

@@ -11,8 +11,8 @@ use super::{Tree, TreeNode, clean};
 use crate::api::Api;
 use crate::client::Event;
 use crate::fleet::rollout::View;
-use crate::util::lossy::lossy;
 use crate::util::digest::digest;
+use crate::util::lossy::lossy;
 
 /// Returns whether an event has a value whose bytes only a listing can tell.
 pub(crate) fn has_ambiguous_value(event: &Event) -> bool {

@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use super::field::{self, Expected, as_name, expected, require};
+use super::keys::{TEMPLATE_ITEM_KEYS, names};
 use super::template::{self, Check, Template, optional};
 use crate::agent::hook::subject::{Subject, is_clean};
 use crate::yaml::node::{Node, Value};
@@ -150,7 +151,11 @@ fn find_form(node: &Node) -> Result<Option<&'static Form>, Expected> {
     let mut forms = FORMS.iter().filter(|form| node.get(form.name).is_some());
     match (forms.next(), is_template(node) || forms.next().is_some()) {
         (Some(form), true) => Err(Expected::inside(form.name, node, ITEM, "more than one")),
-        (None, false) => Err(Expected::inside("dest", node, ITEM, "none of them")),
+        (None, false) => {
+            // Name a misspelled setting such as `copy_dir`, if there is one.
+            template::check_names(node, &names(TEMPLATE_ITEM_KEYS), ITEM)?;
+            Err(Expected::inside("dest", node, ITEM, "none of them"))
+        }
         (form, _) => Ok(form),
     }
 }
@@ -301,6 +306,7 @@ mod tests {
         for (settings, words) in [
             ("files: []", "`prune: true`"),
             ("files: [{dest: /a}]", "none of them"),
+            ("files: [{dest: /a, copy_dir: /c}]", "`files.copy_dir`"),
             (
                 "files: [{dest: /a, copy: /c/a, inline: x}]",
                 "more than one",

@@ -75,6 +75,7 @@ impl Hook {
                 Some(_) => format!("the `{setting}` of an item in `files`"),
                 None => format!("the `{setting}` of template {}", index + 1),
             };
+            add(Some(index), "mode", path.and_then(warn_of_closed_directory));
             if let Some(check) = check {
                 let line = check.command("FILE").join(" ");
                 add(
@@ -185,6 +186,17 @@ impl Hook {
     }
 }
 
+/// Warns of a directory that has the mode of a file, such as 0644.
+fn warn_of_closed_directory(item: &PathItem) -> Option<String> {
+    let owner_may_only_list = item.mode? & 0o500 == 0o400;
+    if item.kind != PathKind::Directory || !owner_may_only_list {
+        return None;
+    }
+    Some(String::from(
+        "the `mode` of a directory lacks the execute bit, so its owner cannot open files in it; use a mode such as \"0755\" or \"0700\"",
+    ))
+}
+
 fn to_link_target(item: &PathItem) -> Option<&str> {
     let PathKind::Link(target) = &item.kind else {
         return None;
@@ -282,6 +294,18 @@ mod tests {
         ] {
             let rest = format!("rollout: {{at-once: 1}}\n{rest}");
             assert_eq!(list_settings("/a", "dest: /a", &rest), expected, "{rest}");
+        }
+    }
+
+    #[test]
+    fn a_directory_needs_the_execute_bit() {
+        for (item, expected) in [
+            ("directory: true, mode: '0644'", "mode"),
+            ("directory: true, mode: '0700'", ""),
+            ("copy-dir: /a/b, mode: '0644'", ""),
+        ] {
+            let rest = format!("files: [{{dest: /b, {item}}}]");
+            assert_eq!(list_settings("/a", "dest: /a", &rest), expected, "{item}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! Applies sets of paths to a real directory, with a kill or a full disk before each disk operation.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
@@ -41,8 +41,12 @@ enum Course {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Kill,
-    FullDisk,
+    /// The disk is full for this number of operations, which may include those of a restart.
+    FullDisk(usize),
 }
+
+/// The first case of each distinct failure.
+type Failures = BTreeMap<String, String>;
 
 struct Host {
     root: TempDir,
@@ -283,44 +287,81 @@ impl Host {
         self.read()
     }
 
-    /// Runs a change with a fault at operation `step`, and restarts the hook. Returns false if the
-    /// change has fewer operations.
+    /// Runs a change with a fault from operation `step` on. Returns false if the change has fewer
+    /// operations.
     fn interrupt(&self, paths: &Paths, course: Course, fault: Fault, step: usize) -> bool {
         let count = Rc::new(Cell::new(0_usize));
         let counter = Rc::clone(&count);
         let disk = self.at("disk");
         let image = self.at("killed");
         INJECTOR.set(Some(Box::new(move || -> io::Result<()> {
-            if counter.replace(counter.get() + 1) != step {
+            let Some(elapsed) = counter.replace(counter.get() + 1).checked_sub(step) else {
                 return Ok(());
+            };
+            match fault {
+                // Keep an image of this moment, because a killed process runs no destructor.
+                Fault::Kill if elapsed == 0 => mirror(&disk, &image),
+                Fault::FullDisk(length) if elapsed >= length => return Ok(()),
+                Fault::Kill | Fault::FullDisk(_) => {}
             }
-            // Keep an image of this moment, because a killed process runs no destructor.
-            mirror(&disk, &image);
             Err(io::ErrorKind::StorageFull.into())
         })));
 
-        let result = self.change(paths, course);
+        // Ignore the errors that the fault causes. The caller checks what they leave on the disk.
+        let _ = self.change(paths, course);
+        let is_reached = count.get() > step;
+        if is_reached {
+            match fault {
+                Fault::Kill => mirror(&self.at("killed"), &self.at("disk")),
+                Fault::FullDisk(_) => drop(self.restart(paths, course)),
+            }
+        }
         INJECTOR.set(None);
-        if count.get() <= step {
-            result.expect("no fault was injected");
-            return false;
-        }
-        if fault == Fault::Kill {
-            mirror(&self.at("killed"), &self.at("disk"));
-        }
+        is_reached
+    }
 
+    fn restart(&self, paths: &Paths, course: Course) -> Result<(), Box<dyn Error>> {
         let plan = self.plan(paths);
         let record = RenderRecord::peek(&plan.state);
-        let lines = clear_directories(&plan, &record);
-        assert!(!lines.concat().contains("warning"), "{lines:?}");
+        let log = clear_directories(&plan, &record).join("; ");
         if course == Course::FailsCommand && record.is_command_pending {
-            roll_back(&plan).expect("rolled back");
+            roll_back(&plan)?;
         }
-        true
+
+        if log.contains("warning") {
+            return Err(log.into());
+        }
+        Ok(())
+    }
+
+    /// Fails unless `action` has succeeded and left one of the `allowed` sets.
+    fn require(
+        &self,
+        action: &str,
+        result: Result<(), Box<dyn Error>>,
+        allowed: &[&Paths],
+    ) -> Result<(), String> {
+        let root = self.root.path().display().to_string();
+        result.map_err(|error| format!("{action} failed: {error}").replace(root.as_str(), ""))?;
+
+        let found = self.read();
+        let mut differences = Vec::new();
+        for &expected in allowed {
+            let mut names: BTreeSet<&PathBuf> = found.keys().chain(expected.keys()).collect();
+            names.retain(|name| found.get(*name) != expected.get(*name));
+            if names.is_empty() {
+                return Ok(());
+            }
+            differences.push(format!("{names:?}"));
+        }
+        Err(format!(
+            "{action} left wrong paths: {}",
+            differences.join(" or ")
+        ))
     }
 }
 
-fn run_seed(seed: u64) {
+fn run_seed(seed: u64, failures: &mut Failures) -> Result<(), String> {
     // Links lead to `outside`, whose files have the same names as those in the hook's directories.
     let foreign = [
         "adopted",
@@ -332,9 +373,10 @@ fn run_seed(seed: u64) {
     ];
     let host = Host::new(&foreign);
     let mut random = Random(seed);
+    let mut lengths = Random(seed);
     let mut old = to_paths(&foreign);
 
-    for _ in 0..5 {
+    for round in 0..5 {
         let mut wanted = to_paths(&[random.pick(&["adopted", "shared/"])]);
         for name in ["a", "b", "shared/a"] {
             random.add_path(&mut wanted, Path::new(name), &host.etc("outside"));
@@ -350,48 +392,57 @@ fn run_seed(seed: u64) {
             Course::FailsCommand,
         ]);
         let passes = matches!(course, Course::Passes | Course::PassesCheck);
-        mirror(&host.at("disk"), &host.at("before"));
+        let outcome = if passes { &new } else { &old };
+        let recover = || -> Result<(), String> {
+            host.require(
+                "the restart",
+                host.restart(&wanted, course),
+                &[&old, outcome],
+            )?;
+            host.require("the retry", host.change(&wanted, Course::Passes), &[&new])?;
+            let pruned = host.change(&Paths::new(), Course::Passes);
+            host.require("pruning", pruned, &[&to_paths(&foreign)])
+        };
 
-        for fault in [Fault::Kill, Fault::FullDisk] {
-            for step in 0.. {
-                mirror(&host.at("before"), &host.at("disk"));
-                if !host.interrupt(&wanted, course, fault, step) {
-                    break;
+        mirror(&host.at("disk"), &host.at("before"));
+        'steps: for step in 0.. {
+            let length = lengths.pick(&[1, 1, 2, 7, usize::MAX]);
+            for fault in [Fault::Kill, Fault::FullDisk(length)] {
+                let is_reached = host.interrupt(&wanted, course, fault, step);
+                if let Err(failure) = recover() {
+                    let case =
+                        format!("seed {seed}, round {round}, {course:?}, {fault:?} at {step}");
+                    failures.entry(failure).or_insert(case);
                 }
 
-                let case = format!("seed {seed}, {course:?}, {fault:?} at {step}");
-                let found = host.read();
-                assert!(
-                    found == old || passes && found == new,
-                    "{case}:\n{old:?}\n{new:?}\n{found:?}"
-                );
-                host.change(&wanted, Course::Passes).expect(&case);
-                assert_eq!(host.read(), new, "{case}: the retry");
-                assert_eq!(
-                    host.apply(&[]),
-                    to_paths(&foreign),
-                    "{case}: pruning everything"
-                );
+                mirror(&host.at("before"), &host.at("disk"));
+                if !is_reached {
+                    break 'steps;
+                }
             }
         }
 
-        assert_eq!(
-            &host.read(),
-            if passes { &new } else { &old },
-            "seed {seed}"
-        );
+        host.require("the change", host.change(&wanted, course), &[outcome])?;
         if passes || random.pick(&[true, false]) {
-            host.change(&wanted, Course::Passes).expect("applied");
+            host.require("the retry", host.change(&wanted, Course::Passes), &[&new])?;
             old = new;
         }
     }
+    Ok(())
 }
 
 #[test]
 fn a_fault_at_any_step_leaves_the_old_or_the_new_set() {
     let seeds: u64 =
         std::env::var("OXETCD_PATH_SEEDS").map_or(6, |text| text.parse().expect("a number"));
-    (0..seeds).for_each(run_seed);
+
+    let mut failures = Failures::new();
+    for seed in 0..seeds {
+        if let Err(failure) = run_seed(seed, &mut failures) {
+            failures.insert(failure, format!("seed {seed}, without a fault"));
+        }
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
 }
 
 #[test]

@@ -575,3 +575,22 @@ fn another_name_for_the_same_file_is_no_removal() {
         assert!(host.apply(&["usr/a"]).contains_key(Path::new("usr/a")));
     }
 }
+
+#[test]
+fn a_repair_saves_a_foreign_file_at_a_path_that_was_rolled_back() {
+    let host = Host::new(&[]);
+    host.apply(&["d/"]);
+    let wanted = to_paths(&["a", "d/", "d/a"]);
+    host.change(&wanted, Course::FailsCommand)
+        .expect("rolled back");
+    host.plant(&["a", "d/a"]);
+
+    let plan = host.plan(&wanted);
+    let record = RenderRecord::peek(&plan.state);
+    let good = FileSet::load(&plan, &record).expect("loaded");
+    good.save_displaced(&plan, &record);
+    for name in ["a", "d/a"] {
+        let saved = locate_removed(&plan, &host.etc(name)).expect("a path");
+        assert_eq!(fs::read_to_string(saved).expect("saved"), name);
+    }
+}

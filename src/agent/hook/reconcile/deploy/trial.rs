@@ -275,6 +275,7 @@ impl Attempt {
 
         let mut digests = good.to_digests();
         digests.retain(|dest, _| self.record.files.contains_key(dest));
+        let before = self.record.clone();
         self.record.forget_replaced(&digests);
         // Ignore an error, because a full disk must not prevent the rollback.
         let _ = self.save().await;
@@ -282,7 +283,7 @@ impl Attempt {
         let plan = Arc::clone(&self.plan);
         self.recovery.replaced.clear();
         in_thread(move || {
-            good.save_displaced(&plan);
+            good.save_displaced(&plan, &before);
             plan.create_directories().and(good.restore())
         })
         .await?;

@@ -328,16 +328,21 @@ impl FileSet {
 
     /// Saves the files that other programs have put in place of a directory, a link or an absent
     /// path, because restoring this set removes them.
-    pub(crate) fn save_displaced(&self, plan: &StatePlan) {
-        for item in plan.files.iter().filter(|item| !item.is_file()) {
-            let is_displaced =
-                !matches!(self.files.get(&item.dest), None | Some(Entry::File { .. }));
-            if is_displaced
-                && let Ok(Some(path)) = output::open(&item.dest)
-                && path.symlink_metadata().is_ok_and(|found| found.is_file())
+    pub(crate) fn save_displaced(&self, plan: &StatePlan, record: &RenderRecord) {
+        for (dest, entry) in &self.files {
+            if matches!(entry, Entry::File { .. })
+                || directory::is_unreachable(dest, |above| self.files.contains_key(above))
+            {
+                continue;
+            }
+
+            if let Ok(Some(path)) = output::open(dest)
+                && let Ok(found) = path.symlink_metadata()
+                && found.is_file()
+                && record.find_written(dest) != Some(output::digest_path(&path, &found).as_str())
             {
                 // Ignore an error, because a full disk must not prevent the rollback.
-                let _ = backup::save_removed(plan, &item.dest, &path);
+                let _ = backup::save_removed(plan, dest, &path);
             }
         }
     }

@@ -253,7 +253,7 @@ impl Attempt {
 
         let comparing = in_thread(move || {
             let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
-            let good = good.without_edited(&plan, &record);
+            let good = good.without_edited(&plan, &record).without_taken(&plan);
             Ok(!good.is_empty() && !good.is_within(&FileSet::capture(&plan)?))
         });
         comparing.await.unwrap_or(true)
@@ -269,7 +269,7 @@ impl Attempt {
             // first, because doing so later would overwrite the restored files.
             restore_old_files(&plan)?;
             let good = unsaved.map_or_else(|| FileSet::load(&plan, &record), Ok)?;
-            Ok(good.without_edited(&plan, &record))
+            Ok(good.without_edited(&plan, &record).without_taken(&plan))
         })
         .await?;
 

@@ -15,6 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 
 use super::backup;
+use super::claim::check_tree_path;
 use super::lineage::{Contents, Lineage};
 use super::owned::OwnedPaths;
 use super::record::RenderRecord;
@@ -217,6 +218,14 @@ impl FileSet {
                 !(was_written && is_edited)
             });
         }
+        self
+    }
+
+    /// Excludes the files of a copied tree that another hook now writes. Otherwise each hook would
+    /// keep repairing the other's write.
+    pub(crate) fn without_taken(mut self, plan: &StatePlan) -> Self {
+        self.files
+            .retain(|dest, good| good.is_directory() || check_tree_path(plan, dest).is_ok());
         self
     }
 

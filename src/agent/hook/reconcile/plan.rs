@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::loading::UnitFiles;
 use super::output::directory::resolve;
 use super::output::{self, Signature, WriteError};
+use super::rendering::copies::list_implied_directories;
 use super::rendering::resolver::Resolver;
 use super::schedule::Wait;
 use super::secrecy_cache::SecrecyCache;
@@ -353,10 +354,16 @@ impl StatePlan {
 
     /// Creates the missing destination directories for each template that sets `create-dirs`.
     pub(super) fn create_directories(&self) -> Result<(), WriteError> {
+        let implied = list_implied_directories(&self.hook);
         let files = self.files.iter().filter(|file| file.creates_dirs);
         files
             .flat_map(FilePlan::list_places)
             .filter(|place| !self.owns_directory_of(place))
+            .filter(|place| {
+                place
+                    .parent()
+                    .is_none_or(|parent| !implied.contains(parent))
+            })
             .try_for_each(|place| output::create_directory_of(&place))
     }
 }

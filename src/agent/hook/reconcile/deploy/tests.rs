@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::{fs, io};
 
-use serde_json::json;
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::stage::{prepare_commit, stage};
@@ -18,6 +18,7 @@ use crate::agent::hook::plan::HookPlan;
 use crate::agent::hook::reconcile::output::fault::INJECTOR;
 use crate::agent::hook::reconcile::output::{Content, Rendered, fault_point};
 use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::rendering::copies::list_wanted;
 use crate::agent::hook::reconcile::storage::backup::{clear_directories, locate_removed};
 use crate::agent::hook::reconcile::storage::good::FileSet;
 use crate::agent::hook::reconcile::storage::owned::{OwnedPaths, Removals, list_left};
@@ -26,6 +27,7 @@ use crate::agent::hook::reconcile::storage::unchecked::{
     UncheckedFiles, install_all, restore_old_files,
 };
 use crate::host::atomic_file;
+use crate::watched::tree::Tree;
 
 /// The content and the mode of each path, relative to the host's `etc`.
 type Paths = BTreeMap<PathBuf, (Content, Option<u32>)>;
@@ -230,6 +232,10 @@ impl Host {
             });
         }
 
+        self.plan_items(&items)
+    }
+
+    fn plan_items(&self, items: &[Value]) -> Arc<StatePlan> {
         let text = json!({"key": "/app", "files": items, "prune": self.prunes, "command": "true"});
         let hook = parse(&text.to_string()).expect("a hook");
         let state = self.at("disk/state");
@@ -593,4 +599,23 @@ fn a_repair_saves_a_foreign_file_at_a_path_that_was_rolled_back() {
         let saved = locate_removed(&plan, &host.etc(name)).expect("a path");
         assert_eq!(fs::read_to_string(saved).expect("saved"), name);
     }
+}
+
+#[test]
+fn create_dirs_inside_an_own_directory_leaves_nothing_behind() {
+    let host = Host::new(&[]);
+    let plan = host.plan_items(&[
+        json!({"dest": host.etc("d"), "directory": true}),
+        json!({"dest": host.etc("d/a/b/c"), "directory": true, "create-dirs": true}),
+    ]);
+    let keys = Tree::new("/app", 1, None);
+    let wanted = list_wanted(&plan.hook, &keys, Vec::new(), &[]).expect("listed");
+
+    let staged = stage(&plan, &RenderRecord::default(), wanted, &host.removals).expect("staged");
+    assert!(!host.etc("d").exists());
+    prepare_commit(&plan, &staged.new, 5, false).expect("recorded");
+    install_all(plan, &staged.new).expect("installed");
+
+    assert_eq!(host.read(), to_paths(&["d/", "d/a/", "d/a/b/", "d/a/b/c/"]));
+    assert_eq!(host.apply(&[]), Paths::new());
 }

@@ -1,6 +1,6 @@
 //! Turns a hook's items and a snapshot of its keys into the wanted paths. This module does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -119,8 +119,42 @@ pub(crate) fn list_wanted(
     for path in &paths {
         copier.yield_to(path)?;
     }
+    for dest in list_implied_directories(hook) {
+        let directory = Rendered::new(dest.clone(), Content::Directory);
+        copier.copied.entry(dest).or_insert(directory);
+    }
     paths.extend(copier.copied.into_values());
     Ok(paths)
+}
+
+/// Returns the directories that `create-dirs` adds inside the hook's own directories. They are
+/// wanted paths, because creating them beforehand would make the outer directory look foreign.
+pub(crate) fn list_implied_directories(hook: &Hook) -> BTreeSet<PathBuf> {
+    let templates = hook
+        .templates
+        .iter()
+        .map(|item| (item.dest.as_path(), item.creates_dirs));
+    let others = hook
+        .paths
+        .iter()
+        .map(|item| (item.dest.as_path(), item.creates_dirs));
+    let items: BTreeMap<&Path, bool> = templates.chain(others).collect();
+    let is_inside = |path: &Path| {
+        hook.paths.iter().any(|item| {
+            matches!(item.kind, PathKind::Directory | PathKind::CopyDir(_))
+                && path.starts_with(&item.dest)
+        })
+    };
+
+    let mut implied = BTreeSet::new();
+    for (dest, &creates_dirs) in &items {
+        for above in dest.ancestors() {
+            if creates_dirs && !items.contains_key(above) && is_inside(above) {
+                implied.insert(above.to_path_buf());
+            }
+        }
+    }
+    implied
 }
 
 /// Rejects the keys that no host could copy. `keys` also has those that v2 hides from `tree`.

@@ -25,6 +25,7 @@ use crate::agent::hook::reconcile::output::{
     Content, NewFile, Rendered, WriteError, fault_point, remove_temporaries,
 };
 use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::rendering::copies::list_implied_directories;
 use crate::agent::hook::schema::directory::check_private_file;
 use crate::fleet::rollout::Gap;
 
@@ -169,6 +170,7 @@ impl OwnedPaths {
             .map(|(dest, _)| dest)
             .chain(configured)
             .cloned()
+            .chain(list_implied_directories(&plan.hook))
             .collect()
     }
 

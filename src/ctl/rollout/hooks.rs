@@ -74,7 +74,7 @@ pub(super) fn name_stage(stage: HookStage) -> &'static str {
         HookStage::Unable => "cannot begin",
         HookStage::Drained => "drained, not waited for",
         HookStage::Silent => "silent, not waited for",
-        HookStage::Removed => "removed",
+        HookStage::Removed => "removed, not waited for",
         HookStage::Unchecked => "not checked",
     }
 }

@@ -17,9 +17,10 @@ struct Requirement {
     cluster_version: u32,
 }
 
-const REQUIREMENTS: [Requirement; 5] = [
+const REQUIREMENTS: [Requirement; 6] = [
     Requirement::since_0_5("files", 6),
     Requirement::since_0_5("prune", 6),
+    Requirement::since_0_5("retire-command", 6),
     Requirement::since_0_5("prepare", 6),
     Requirement::since_0_5("after", 7),
     Requirement::since_0_5("min-healthy", 7),

@@ -145,3 +145,16 @@ def test_an_unwritable_file_is_reported_although_its_content_is_right(group):
         assert done.returncode == status, done
         assert f"cannot write {group.shared}/app.conf: Read-only file system" in done.stderr
         assert "ReadWritePaths=" in done.stderr
+
+
+def test_an_opaque_command_needs_a_retire_command_or_causes_a_warning(group):
+    warning = "the removed hook app has not reloaded its program"
+
+    group.change(group.to_hook(prune=True, retire_command=RELOAD))
+    assert group.change(None) == [("w1", "reload", "*.conf")]
+    assert warning not in group.processes.read_log("apply")
+
+    group.change(group.to_hook(prune=True))
+    assert group.change(None) == []
+    assert warning in group.processes.read_log("apply")
+    assert warning in group.member.diagnose()

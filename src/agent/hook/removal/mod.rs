@@ -58,12 +58,20 @@ struct PendingRemoval {
     stage: watch::Sender<Stage>,
 }
 
-/// Returns a warning for each removed hook whose files are still on this host.
+/// Returns a warning for each removed hook whose files are still on this host, or still in use.
 pub(crate) fn list_leftovers(state: &Path) -> Vec<String> {
     let mut warnings = Vec::new();
     for (name, note) in Note::read_all(state) {
         if note.state != State::Ended {
             continue;
+        }
+
+        if let Some(cause) = &note.missed_reload {
+            warnings.push(format!(
+                "the removed hook {name} has not reloaded its program ({cause}), which may still use the removed files; \
+                 reload or restart it, and delete {}",
+                to_path(state, &name).display()
+            ));
         }
 
         let paths = owned::list_present(&to_record_path(state, &name));
@@ -166,10 +174,14 @@ impl Removals {
 
     /// Ends a removal. The files that still exist are leftovers from now on.
     pub(super) fn end(&mut self, name: &str) {
-        let saved = if owned::list_present(&to_record_path(&self.state, name)).is_empty() {
+        let mut note = Note::new(&self.directory, Definition::Omitted, State::Ended);
+        note.missed_reload = Note::read(&self.state, name).and_then(|last| last.missed_reload);
+
+        let paths = owned::list_present(&to_record_path(&self.state, name));
+        let saved = if paths.is_empty() && note.missed_reload.is_none() {
             remove_if_exists(&to_path(&self.state, name))
         } else {
-            Note::new(&self.directory, Definition::Omitted, State::Ended).save(&self.state, name)
+            note.save(&self.state, name)
         };
         self.warn_if_unsaved(name, saved);
 

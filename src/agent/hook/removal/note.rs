@@ -22,6 +22,13 @@ pub(super) struct Note {
     /// The index at which the hook's key was found missing, or 0 if no change of keys removed it.
     pub(super) index: u64,
     pub(super) state: State,
+    /// The reason why a program may still use the files that the retirement has removed.
+    #[serde(
+        default,
+        rename = "missed-reload",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub(super) missed_reload: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,7 +52,7 @@ pub(super) enum State {
         undone_since: Option<u64>,
         units: Option<Vec<String>>,
     },
-    /// The remaining files stay. The note exists only to name them.
+    /// The remaining files stay. The note exists only to warn of them, or of a missed reload.
     Ended,
 }
 
@@ -66,6 +73,7 @@ impl Note {
             definition,
             index: 0,
             state,
+            missed_reload: None,
         }
     }
 

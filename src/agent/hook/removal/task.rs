@@ -184,6 +184,15 @@ impl RemovalTask {
         retirement
             .run(&stopping.unwrap_or_default(), &units)
             .await?;
+        if let Some(cause) = &retirement.missed_reload {
+            let text = format!("warning: a program may still use the removed files: {cause}");
+            (self.print)(Some(&self.name), &text);
+        }
+        self.note
+            .missed_reload
+            .clone_from(&retirement.missed_reload);
+        self.note.save(&self.state, &self.name)?;
+
         retirement.forget()?;
         (self.print)(Some(&self.name), "retired");
         Ok(())
@@ -252,6 +261,7 @@ impl RemovalTask {
         hook.paths.clear();
         hook.once = true;
         hook.prepare = None;
+        hook.retire_command.clone_from(&self.hook.retire_command);
         hook.prunes = undone_since.is_none();
 
         let plan = HookPlan::new(&self.name, &hook, &self.note.directory, &self.state)?;

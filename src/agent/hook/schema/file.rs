@@ -63,6 +63,8 @@ pub struct Hook {
     pub(crate) prunes: bool,
     /// The command that runs before any file changes, if it is new on the host.
     pub(crate) prepare: Option<Vec<String>>,
+    /// The command that runs once a retirement has removed the hook's files.
+    pub(crate) retire_command: Option<Vec<String>>,
     /// The sorted names of the hooks that must pass before this hook begins.
     pub(crate) after: Vec<String>,
     pub(crate) min_healthy: Option<MinHealthy>,
@@ -428,6 +430,7 @@ impl Fields<'_> {
             paths,
             prunes,
             prepare: self.optional("prepare", field::command),
+            retire_command: self.optional("retire-command", field::command),
             after: self.optional("after", turn::after).unwrap_or_default(),
             min_healthy: self.read_min_healthy(),
             once,

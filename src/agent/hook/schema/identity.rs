@@ -45,6 +45,7 @@ impl Hook {
             paths,
             prunes,
             prepare,
+            retire_command,
             after,
             min_healthy,
             once,
@@ -84,6 +85,7 @@ impl Hook {
             .field_unless("paths", paths, &Vec::new())
             .field_unless("prunes", prunes, &false)
             .field_unless("prepare", prepare, &None)
+            .field_unless("retire_command", retire_command, &None)
             .field_unless("after", after, &Vec::new())
             .field_unless("min_healthy", min_healthy, &None)
             .finish()

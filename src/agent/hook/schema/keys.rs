@@ -78,6 +78,8 @@ pub(crate) const HOOK_KEYS: &[HookKey] = &[
         copies, directories, links and absent paths. Whatever needs templates works with files too."),
     default(State, "prune", Switch, "false", "Remove the paths that the hook has created and no longer names, also when the \
         hook itself is removed."),
+    example(State, "retire-command", Command, "[nginx, -s, reload]", "Command that runs when the hook is removed, after its \
+        files are gone. All hosts may run it at once (default: the reload that the command implies)."),
     example(State, "prepare", Command, "[/srv/app/fetch, v1.3.0]", "Idempotent command that runs before any file changes, when \
         it is new on the host or its text has changed. A rollback does not reverse it."),
     example(State, "after", Texts, "[tls]", "Hooks that must have passed with a change before this hook begins to apply it."),

@@ -6,7 +6,14 @@ use crate::agent::hook::subject::{Subject, is_clean};
 use crate::yaml::node::{Node, Value};
 
 /// The settings that are valid only in a hook with `templates` or `files`.
-pub(super) const NAMES: [&str; 5] = ["vars", "strict", "check", "drift", "prune"];
+pub(super) const NAMES: [&str; 6] = [
+    "vars",
+    "strict",
+    "check",
+    "drift",
+    "prune",
+    "retire-command",
+];
 
 /// The placeholder for the host's name in `vars`.
 pub(crate) const HOST: &str = "${host}";

@@ -52,6 +52,11 @@ impl Hook {
             ("command", "`command`", Some(&self.words)),
             ("verify", "`verify`", self.verify.as_ref()),
             ("prepare", "`prepare`", self.prepare.as_ref()),
+            (
+                "retire-command",
+                "`retire-command`",
+                self.retire_command.as_ref(),
+            ),
             ("check", "the hook-level `check`", self.files.check.as_ref()),
             ("environment", "`environment`", Some(&variables)),
         ] {

@@ -9,6 +9,7 @@ mod reload;
 mod units;
 mod withdrawal;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -45,6 +46,8 @@ pub(in crate::agent::hook) struct Retirement {
     target: Prepared,
     reload: Reload,
     has_unit_files: bool,
+    /// The reason why a program may still use the removed files.
+    pub(in crate::agent::hook) missed_reload: Option<String>,
 }
 
 impl Retirement {
@@ -95,6 +98,7 @@ impl Retirement {
             attempt,
             reload: Reload::infer(&plan.hook.words, dests),
             has_unit_files: dests.iter().flatten().any(|part| part == "systemd"),
+            missed_reload: None,
             plan,
             target,
         })
@@ -153,7 +157,7 @@ impl Retirement {
         if let Some(spec) = reload {
             match self.run_reload(spec).await {
                 Err(error) if has_passed || error.is_shutdown() => return Err(error),
-                Err(error) => self.attempt.log(&format!("warning: {error}")),
+                Err(error) => self.missed_reload = Some(error.summary()),
                 Ok(()) => {}
             }
         }
@@ -190,17 +194,28 @@ impl Retirement {
         }
     }
 
-    /// Returns the command that reloads the programs which keep running.
+    /// Returns the command that reloads the programs which keep running, and notes any that it misses.
     async fn choose_reload(
-        &self,
+        &mut self,
         stopped: &[String],
     ) -> Result<Option<Arc<CommandSpec>>, ApplyError> {
+        self.missed_reload = None;
+        if let Some(words) = &self.plan.hook.retire_command {
+            return Ok(Some(Arc::new(CommandSpec {
+                words: words.iter().map(OsString::from).collect(),
+                ..CommandSpec::clone(&self.plan.spec)
+            })));
+        }
+
         if self.reload.units.is_empty() || !has_systemd() {
             let has_stopped_program = stopped
                 .iter()
                 .any(|unit| !unit.starts_with(units::ANNOUNCER));
             if self.reload.is_command_safe && !has_stopped_program {
                 return Ok(Some(Arc::clone(&self.plan.spec)));
+            }
+            if !has_stopped_program && !self.plan.hook.words.is_empty() {
+                self.missed_reload = Some(String::from("it had no `retire-command`"));
             }
             return Ok(None);
         }
@@ -210,15 +225,18 @@ impl Retirement {
             let is_down = has_property(unit, "ActiveState=inactive").await?
                 || has_property(unit, "ActiveState=failed").await?;
             if is_down {
+                // A misread name also looks inactive, so only a known unit is evidence.
+                let was_stopped = !stopped.is_empty();
+                if !was_stopped && has_property(unit, "LoadState=not-found").await? {
+                    self.missed_reload = Some(format!("there is no unit {unit}"));
+                }
                 continue;
             }
 
             if has_property(unit, "CanReload=yes").await? {
                 reloaded.push(unit.as_str());
             } else {
-                self.attempt.log(&format!(
-                    "warning: {unit} cannot reload, so it may use the removed files until you restart it"
-                ));
+                self.missed_reload = Some(format!("{unit} cannot reload"));
             }
         }
 

@@ -1,7 +1,7 @@
 //! Chooses how a program learns that a retired hook's files are gone. This module does no I/O.
 //!
 //! The hook's command may restart a service, and all hosts retire a hook at the same time. Only the
-//! reload that the command implies is therefore safe.
+//! reload that the command implies is therefore safe. A `retire-command` replaces this guess.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

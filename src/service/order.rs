@@ -37,7 +37,10 @@ impl Service {
         let store = self.read_latest().await?;
         let mut keys = query.scope.keys.iter();
         let may_ask = keys.all(|key| may_follow(&store, caller, query.scope.api, key));
-        if !may_ask || query.scope.keys.is_empty() {
+        // A host that has moved to another group may have lost the role of its old hook.
+        let is_retiring_host = query.retirement.is_some() && matches!(caller, Principal::Host(_));
+        let lacks_rights = !may_ask || query.scope.keys.is_empty();
+        if lacks_rights && !is_retiring_host {
             return Err(RecordError::Denied);
         }
 
@@ -130,6 +133,13 @@ fn decide(
     let hook_reports = observe_hooks(store, reports);
     let list_announced = |directory: &str| store.list_announced(directory);
     let turns = Queue::new(table.state(), &list_announced);
+
+    if let Some(retirement) = &query.retirement {
+        return Ok(Clearance {
+            removal_wait: turns.find_retirement_wait(&hook_reports, host, &query.hook, retirement),
+            ..Clearance::default()
+        });
+    }
 
     let is_awaited_follower = reports.list_heard().iter().any(|heard| {
         let services = heard.report.items.services.iter();

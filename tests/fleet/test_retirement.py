@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from fixture.backends import Site
 from fixture.fleet import write_private
 from fixture.hook_group import HOOKS, OTHER_HOOKS, HookGroup
 from fixture.processes import wait_for
@@ -158,3 +159,25 @@ def test_an_opaque_command_needs_a_retire_command_or_causes_a_warning(group):
     assert group.change(None) == []
     assert warning in group.processes.read_log("apply")
     assert warning in group.member.diagnose()
+
+
+@pytest.mark.parametrize(("size", "settings"), [(2, {}), (3, {"min_healthy": "majority"})])
+def test_a_host_keeps_an_instance_that_the_remaining_hosts_need(programs, processes, size, settings):
+    site = Site(programs, processes, "v2", size)
+    for backend in site.backends:
+        backend.file.unlink()
+    leaving, failed, *others = site.start_hooks(services=["web"], prune=True, **settings)
+    fault = failed.flag("down")
+    site.wait_for_health("failed", failed)
+
+    leaving.hook_file.unlink()
+    reason = f"/services/web needs {size - 1} healthy, and has {size - 2}"
+    wait_for(lambda: reason in site.ctl("host", "show", "w1"), "the retirement waits", interval=0.5)
+    assert leaving.file.exists()
+
+    fault.unlink()
+    wait_for(lambda: not leaving.file.exists(), "the repair lets the host leave")
+
+    for backend in failed, *others:
+        backend.hook_file.unlink()
+    wait_for(lambda: not any(backend.file.exists() for backend in site.backends), "the hook leaves all hosts")

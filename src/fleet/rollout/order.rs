@@ -8,7 +8,8 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
-use super::{HookStage, KeyScope};
+use super::{HookStage, KeyScope, MinHealthy};
+use crate::api::Api;
 
 /// A hook's place in the order, as its host reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,6 +22,9 @@ pub(crate) struct HookOrder {
     pub(crate) was_after: Vec<String>,
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) prunes: bool,
+    /// Whether the hook was removed, and is only reported until its retirement ends.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_retiring: bool,
     /// Whether the hook has deferred removals, and has not completed them.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) owes_removals: bool,
@@ -61,6 +65,23 @@ pub(crate) struct OrderQuery {
     pub(crate) local_predecessors: BTreeMap<String, HookStage>,
     /// The direct successors in the hook's own process.
     pub(crate) local_successors: BTreeMap<String, HookStage>,
+    /// If set, the query asks only whether the host's instances can be spared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) retirement: Option<RetirementQuery>,
+}
+
+/// The services that a host takes down for good when it retires a hook.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct RetirementQuery {
+    pub(crate) api: Api,
+    /// The first key that the hook watched.
+    pub(crate) key: String,
+    /// The names of the services, or `None` for all services of the host.
+    pub(crate) services: Option<Vec<String>>,
+    pub(crate) min_healthy: Option<MinHealthy>,
+    /// The key of the hook's definition, if that was deleted.
+    pub(crate) deleted_key: Option<String>,
 }
 
 /// The response to an [`OrderQuery`]. The default lets the hook do everything at once.

@@ -1,9 +1,11 @@
 //! Handles hooks that are no longer defined: retires them, or names the files that they leave.
 //!
+//! - `instances` asks whether the other hosts can spare the hook's services.
 //! - `note` keeps a removed hook's definition on disk.
 //! - `rules` decides whether and when the hook is retired.
 //! - `task` retires one hook, with `reconcile::retirement`.
 
+mod instances;
 mod note;
 mod rules;
 mod task;

@@ -42,7 +42,7 @@ pub(super) enum Blocker {
     Failed(String),
     #[error("the hook {0} may take over its files, but cannot be used; correct or remove it")]
     Unusable(String),
-    /// A member has found a hook on another host that comes first.
+    /// A member has found a hook on another host that comes first, or an instance that is needed.
     #[error("{}", .0.reason)]
     Fleet(OrderWait),
 }

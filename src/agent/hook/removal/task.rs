@@ -12,6 +12,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::instances::check_instances;
 use super::note::{Note, State, to_record_path};
 use super::rules::{Blocker, HostHooks, is_recorded_removal};
 use crate::agent::hook::PrintLine;
@@ -24,7 +25,7 @@ use crate::agent::hook::schema::file::{Hook, KeySource};
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::status::{self, HookStatus};
 use crate::client::{Client, Fault, HistoryError, RecordError};
-use crate::fleet::rollout::order::{HookOrder, OrderQuery};
+use crate::fleet::rollout::order::{HookOrder, OrderQuery, RetirementQuery};
 use crate::fleet::rollout::progress::{HookFailure, HookProgress, KeyScope};
 use crate::util::backoff::Backoff;
 
@@ -115,6 +116,7 @@ impl RemovalTask {
                 order: HookOrder {
                     after: self.hook.after.clone(),
                     prunes: true,
+                    is_retiring: true,
                     ..HookOrder::default()
                 },
                 ..HookProgress::default()
@@ -153,6 +155,15 @@ impl RemovalTask {
             return Ok(());
         };
 
+        self.retire(undone_since, begun).await
+    }
+
+    /// Retires the hook. `begun` has the units of an earlier attempt that has changed the host.
+    async fn retire(
+        &mut self,
+        undone_since: Option<u64>,
+        begun: Option<Vec<String>>,
+    ) -> Result<(), RemovalError> {
         let find_condition = |name: &str| self.notify.find_condition(name);
         let blocker = self.host.borrow().find_blocker(&self.name, find_condition);
         if let Some(blocker) = blocker {
@@ -174,6 +185,30 @@ impl RemovalTask {
             return Ok(());
         };
 
+        let stopping = stopping.unwrap_or_default();
+        let mut query = RetirementQuery {
+            api: self.hook.api,
+            key: self.hook.key.clone(),
+            services: retirement.list_affected(&stopping),
+            min_healthy: self.hook.min_healthy,
+            deleted_key: None,
+        };
+        if self.note.index > 0 {
+            query.deleted_key = self.hook.source.as_ref().map(|source| source.key.clone());
+        }
+        if undone_since.is_some() {
+            // Never delay an undo, which only restores the state before the failed change.
+            query.services = Some(Vec::new());
+        }
+        Box::pin(withdraw_if_spare(
+            retirement,
+            &self.client,
+            &self.name,
+            &query,
+            &stopping,
+        ))
+        .await?;
+
         // Record the beginning, so that the reload still follows if a crash leaves nothing to prune.
         self.note.state = State::Retiring {
             undone_since,
@@ -181,9 +216,7 @@ impl RemovalTask {
         };
         self.note.save(&self.state, &self.name)?;
 
-        retirement
-            .run(&stopping.unwrap_or_default(), &units)
-            .await?;
+        retirement.run(&stopping, &units).await?;
         if let Some(cause) = &retirement.missed_reload {
             let text = format!("warning: a program may still use the removed files: {cause}");
             (self.print)(Some(&self.name), &text);
@@ -322,4 +355,25 @@ impl RemovalTask {
             }
         });
     }
+}
+
+/// Withdraws the services of `units`, unless the hosts that keep the hook need them.
+async fn withdraw_if_spare(
+    retirement: &mut Retirement,
+    client: &Client,
+    name: &str,
+    query: &RetirementQuery,
+    units: &[String],
+) -> Result<(), RemovalError> {
+    let mut verdict = check_instances(client, name, query).await;
+    if verdict.is_ok() && !units.is_empty() {
+        retirement.withdraw(units).await?;
+        // Ask again, because a peer may have failed or begun a turn during the withdrawal.
+        verdict = check_instances(client, name, query).await;
+    }
+
+    if verdict.is_err() {
+        retirement.release();
+    }
+    verdict.map_err(RemovalError::Blocked)
 }

@@ -115,17 +115,38 @@ impl Retirement {
         Ok(Some(list_owned_units(&pruned)))
     }
 
-    /// Withdraws and stops `units`, prunes, and reloads. `stopped` also has the units that an
+    /// Lists the services that may go down with `units` and the files. `None` means all services.
+    pub(in crate::agent::hook) fn list_affected(&self, units: &[String]) -> Option<Vec<String>> {
+        let hook = &self.plan.hook;
+        let mut services = list_services(units);
+        match &hook.turn.services {
+            Some(named) => services.extend_from_slice(named),
+            None if services.is_empty() && hook.at_once.is_some() => return None,
+            None => {}
+        }
+        Some(services)
+    }
+
+    /// Withdraws the services of `units`, and waits for their followers.
+    pub(in crate::agent::hook) async fn withdraw(
+        &mut self,
+        units: &[String],
+    ) -> Result<(), ApplyError> {
+        self.attempt.withdraw_for_good(&list_services(units)).await
+    }
+
+    /// Lets the withdrawn services be announced again.
+    pub(in crate::agent::hook) fn release(&mut self) {
+        self.attempt.release_services();
+    }
+
+    /// Stops the withdrawn `units`, prunes, and reloads. `stopped` also has the units that an
     /// earlier attempt has removed.
     pub(in crate::agent::hook) async fn run(
         &mut self,
         units: &[String],
         stopped: &[String],
     ) -> Result<(), ApplyError> {
-        let services = units.iter().filter_map(|unit| to_service(unit));
-        let services = Vec::from_iter(services.map(String::from));
-        self.attempt.withdraw_for_good(&services).await?;
-
         if !units.is_empty() {
             // If the hook is added again from here on, its command must start the service.
             self.attempt.record.is_command_pending = true;
@@ -266,4 +287,9 @@ impl Retirement {
             }
         }
     }
+}
+
+fn list_services(units: &[String]) -> Vec<String> {
+    let services = units.iter().filter_map(|unit| to_service(unit));
+    services.map(String::from).collect()
 }

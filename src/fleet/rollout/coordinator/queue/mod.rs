@@ -8,6 +8,7 @@
 //! - `shortage` keeps as many instances of a service healthy as `minimum` requires.
 //! - `followers` blocks a withdrawal that a load balancer's hook cannot apply.
 //! - `losses` blocks a change while a service is down on a host that has applied the change.
+//! - `retirement` keeps a host from retiring an instance that the remaining hosts need.
 //! - `admission` updates the queue when a request is granted.
 //! - `blocker` and `advice` explain why a request waits.
 //!
@@ -23,6 +24,7 @@ mod disruption;
 mod followers;
 mod losses;
 mod minimum;
+mod retirement;
 mod safety;
 mod shortage;
 

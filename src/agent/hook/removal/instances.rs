@@ -1,0 +1,63 @@
+//! Asks the cluster whether the hosts that keep a hook can spare this host's instances.
+
+use super::rules::Blocker;
+use crate::agent::services::{list_reported, read_complete_report};
+use crate::client::{Client, Fault};
+use crate::fleet::rollout::order::{OrderQuery, OrderWait, RetirementQuery};
+use crate::fleet::rollout::progress::KeyScope;
+
+/// Fails while the retirement of the hook `name` would leave too few healthy instances.
+pub(super) async fn check_instances(
+    client: &Client,
+    name: &str,
+    retirement: &RetirementQuery,
+) -> Result<(), Blocker> {
+    let services = retirement.services.as_deref();
+    if services.is_some_and(<[String]>::is_empty) {
+        return Ok(());
+    }
+
+    let query = OrderQuery {
+        hook: name.to_owned(),
+        scope: KeyScope {
+            api: retirement.api,
+            keys: vec![retirement.key.clone()],
+            recursive: false,
+        },
+        has_removals: true,
+        retirement: Some(retirement.clone()),
+        ..OrderQuery::default()
+    };
+    let error = match Box::pin(client.fetch_clearance(&query)).await {
+        Ok(clearance) => {
+            return match clearance.removal_wait {
+                Some(wait) => Err(Blocker::Fleet(wait)),
+                None => Ok(()),
+            };
+        }
+        Err(error) => error,
+    };
+
+    // Members of release 0.4.0 refuse the query. A deleted key leaves all of its hosts anyway.
+    let is_refused = error.fault() != Fault::Unavailable;
+    if is_refused && (retirement.deleted_key.is_some() || !announces(client, services).await) {
+        return Ok(());
+    }
+    Err(Blocker::Fleet(OrderWait {
+        reason: format!(
+            "no member of release 0.5.0 or later confirms that its services can be spared: {error}"
+        ),
+        is_stuck: is_refused,
+        ..OrderWait::default()
+    }))
+}
+
+async fn announces(client: &Client, services: Option<&[String]>) -> bool {
+    let Ok(report) = read_complete_report(client).await else {
+        return client.local_daemon().existing_socket().is_some();
+    };
+    let announced = list_reported(&report);
+    announced
+        .iter()
+        .any(|service| service.is_affected(services, &report.items.services))
+}

@@ -33,7 +33,11 @@ pub(super) struct CheckedChange {
 
 /// The texts of the findings so far, kept to avoid repeating them.
 #[derive(Default)]
-pub(super) struct ShownWarnings(BTreeSet<String>);
+pub(super) struct ShownWarnings {
+    texts: BTreeSet<String>,
+    /// Whether the change edits hooks, whose warnings may arrive after its result.
+    has_hook_changes: bool,
+}
 
 /// Compares a keys file with the cluster, and checks the difference.
 ///
@@ -59,11 +63,15 @@ pub(super) async fn check_change(
     let session = &session.with_secrecy(true);
     let reviewed = Box::pin(review(&session.client, proposal)).await?;
     report_hooks(&reviewed.hooks, report)?;
+    let has_hook_changes = !reviewed.hooks.is_empty();
     let watched = reviewed.watched;
     let mut findings = reviewed.findings;
     let unused = UnusedHooks::find(session, &keys.wanted, &plan, report).await?;
 
-    let mut warnings = ShownWarnings::default();
+    let mut warnings = ShownWarnings {
+        texts: BTreeSet::new(),
+        has_hook_changes,
+    };
     findings.retain(|finding| warnings.insert(finding));
     report_findings(&findings, keys, report)?;
 
@@ -91,14 +99,19 @@ impl ShownWarnings {
     fn insert(&mut self, finding: &Finding) -> bool {
         // A host reports the warnings about a hook's settings too, without the hook's key in front.
         let is_repeated = finding.severity == Severity::Existing
-            && self.0.iter().any(|shown| shown.ends_with(&finding.text));
-        !is_repeated && self.0.insert(finding.text.clone())
+            && self
+                .texts
+                .iter()
+                .any(|shown| shown.ends_with(&finding.text));
+        !is_repeated && self.texts.insert(finding.text.clone())
     }
 
     /// Prints any new warnings that hosts have reported. Call this after the change is applied,
     /// because only its host can check a local template.
     pub(super) async fn print_new(mut self, session: &Session, keys: &LoadedKeys<'_>) {
-        let _ = timeout(WARNINGS_TIMEOUT, Box::pin(wait_for_warnings(session))).await;
+        if self.has_hook_changes {
+            let _ = timeout(WARNINGS_TIMEOUT, Box::pin(wait_for_warnings(session))).await;
+        }
 
         // Ignore errors, because a failure to fetch warnings must not change the exit status.
         let findings = Box::pin(fetch_reported(&session.client, &keys.wanted)).await;

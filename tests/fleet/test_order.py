@@ -130,3 +130,23 @@ def test_a_cycle_and_an_unknown_name_are_refused(programs, processes):
         wait_for(lambda text=text: text in host.read_log(), f"w1 logs {text}")
     assert not any((host.folder / name).exists() for name in ("one", "two", "typo"))
     assert "forms a cycle" in host.hook("check", "--dir", directory, status=1)
+
+
+def test_an_unordered_hook_renames_its_file_in_one_run_while_another_edit_is_loading(programs, processes):
+    site = Site(programs, processes, size=1)
+    (host,) = site.hosts
+    settings = {"tls": {"prune": True}, "site": {"after": [], "check": "true", "command": "touch begun; " + to_command("site")}}
+    site.deploy(site.to_hooks(**settings))
+
+    # The running command keeps the host from loading the edit of the site.
+    begun = host.folder / "begun"
+    begun.unlink()
+    hold = host.flag("hold-site")
+    site.ctl("set", f"{PREFIX}/value", "2")
+    wait_for(begun.exists, "the command of the site runs")
+
+    site.ctl("apply", site.write({"value": "2"}, others={HOOKS: site.to_hooks(file="b.pem", **settings)}))
+    wait_for(lambda: "tls: waiting: its removals" in host.read_log(), "tls waits for the edit")
+    hold.unlink()
+    wait_for(lambda: "tls b.pem" in site.list_runs(), "tls has renamed its file")
+    assert "tls a.pem b.pem" not in site.list_runs()

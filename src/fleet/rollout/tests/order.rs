@@ -386,6 +386,30 @@ fn definitions_count_before_their_hosts_have_loaded_them() {
 }
 
 #[test]
+fn a_pruning_hook_begins_once_its_successors_are_known() {
+    for (is_incomplete, loaded, must_wait) in [(false, 1, true), (true, 2, true), (false, 2, false)]
+    {
+        let mut fleet = Fleet::new("a/app b/web", false);
+        fleet.change("/hooks/app /web", None);
+
+        fleet.site.hook_reports.is_incomplete = is_incomplete;
+        let report = fleet.site.hook_reports.hosts.get_mut("a").expect("a host");
+        report
+            .hook_keys
+            .insert(String::from("app"), String::from("/hooks/app"));
+        report.source = Some(HookSource {
+            index: loaded,
+            ..HookSource::default()
+        });
+        assert_eq!(fleet.ask("b/web"), "go");
+
+        let clearance = fleet.ask_with("b/web", |query| query.has_removals = true);
+        assert_eq!(clearance.wait.is_some(), must_wait);
+        assert_eq!(clearance.removal_wait.is_some(), must_wait);
+    }
+}
+
+#[test]
 fn a_cycle_and_an_unknown_name_block_changes_but_not_announcements() {
     let mut fleet = Fleet::new("a/tls<web b/app<tls c/web<app c/mail<tsl", false);
     assert_eq!([fleet.ask("c/web"), fleet.ask("c/mail")], ["go"; 2]);

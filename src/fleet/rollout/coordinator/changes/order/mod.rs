@@ -66,9 +66,15 @@ impl OrderRequest<'_> {
             hosts: u32::try_from(self.fleet.reports.hosts.len()).unwrap_or(u32::MAX),
             ..Clearance::default()
         };
+
+        let mut discovery_wait = None;
         if self.query.has_removals {
             let users = sequence.list_users_of_paths();
             clearance.removal_wait = sequence.to_wait(&users, "its removals come after", true);
+            if users.is_empty() {
+                discovery_wait = sequence.find_unknown_successors();
+                clearance.removal_wait.clone_from(&discovery_wait);
+            }
         }
 
         // The other hooks of the host need the turn, so its holder must go on.
@@ -100,6 +106,13 @@ impl OrderRequest<'_> {
                 .break_deadlock(&mut later, turns)
                 .or(clearance.warning);
             clearance.wait = sequence.to_wait(&later, "its undo comes after", true);
+        }
+
+        // Learn first whether the removals must be deferred. Otherwise a hook without successors
+        // would run twice, and its first check would see both names of a renamed file.
+        let is_needed_now = self.is_awaited_follower || clearance.warning.is_some();
+        if clearance.wait.is_none() && !is_needed_now {
+            clearance.wait = discovery_wait;
         }
         clearance
     }

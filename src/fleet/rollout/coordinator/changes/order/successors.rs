@@ -6,6 +6,7 @@ use super::peer::{Peer, select_awaited};
 use super::{OrderRequest, Sequence};
 use crate::fleet::rollout::coordinator::KeyChange;
 use crate::fleet::rollout::coordinator::changes::hooks::KnownHook;
+use crate::fleet::rollout::order::OrderWait;
 use crate::fleet::rollout::{HookStage, KeyScope};
 
 impl<'a> Sequence<'a> {
@@ -65,19 +66,29 @@ impl<'a> Sequence<'a> {
                 awaited.push(Peer::new(name, host, stage));
             }
         }
-
-        // An edit that its host has not loaded yet may add this hook to `after`.
-        let open = self.list_changes_in_progress();
-        for hook in self
-            .hooks
-            .iter()
-            .filter(|hook| hook.group.hook != query.hook)
-        {
-            if has_unloaded_edit(hook, &open) {
-                awaited.push(Peer::new(&hook.group.hook, hook.host, HookStage::Waiting));
-            }
-        }
         awaited
+    }
+
+    /// Returns a wait if the hook may have successors that this member does not know yet.
+    pub(super) fn find_unknown_successors(&self) -> Option<OrderWait> {
+        let OrderRequest { fleet, query, .. } = self.request;
+        if fleet.reports.is_incomplete {
+            let reason = "its removals wait until the member has the reports of all hosts";
+            return Some(self.wait_because(reason.to_owned()));
+        }
+
+        // An edit that its host has not loaded yet may add this hook to `after`. Skip drained
+        // hosts, because a reboot may never end.
+        let open = self.list_changes_in_progress();
+        let edited = self.hooks.iter().find(|hook| {
+            hook.group.hook != query.hook
+                && !fleet.state.is_drained(hook.host)
+                && has_unloaded_edit(hook, &open)
+        })?;
+        Some(self.wait_because(format!(
+            "its removals wait until {} has loaded the edited hook {}",
+            edited.host, edited.group.hook
+        )))
     }
 
     /// Lists the names of the successors, without those in a cycle with the asking hook.

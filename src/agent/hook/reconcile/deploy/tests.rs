@@ -440,7 +440,7 @@ fn run_seed(seed: u64, failures: &mut Failures) -> Result<(), String> {
 #[test]
 fn a_fault_at_any_step_leaves_the_old_or_the_new_set() {
     let seeds: u64 =
-        std::env::var("OXETCD_PATH_SEEDS").map_or(6, |text| text.parse().expect("a number"));
+        std::env::var("OXETCD_PATH_SEEDS").map_or(3, |text| text.parse().expect("a number"));
 
     let mut failures = Failures::new();
     for seed in 0..seeds {

@@ -1,11 +1,12 @@
 //! Finds the destinations that a hook cannot write, before a change needs to write them.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::Path;
 
 use nix::unistd::{AccessFlags, access};
 
+use super::output::explain;
 use super::plan::StatePlan;
 use crate::agent::hook::schema::path_item::PathKind;
 
@@ -33,17 +34,6 @@ pub(super) fn list_warnings(plan: &StatePlan) -> Vec<String> {
         }
     }
     warnings.into_values().collect()
-}
-
-/// Returns the probable cause of a failed write and its remedy, to be appended to the error.
-pub(super) fn explain(error: &io::Error) -> &'static str {
-    if error.kind() == ErrorKind::ReadOnlyFilesystem {
-        "; if the unit's ProtectSystem= is the cause, add the directory to ReadWritePaths= with `systemctl edit etcd-hooks`, or else remount it"
-    } else if error.kind() == ErrorKind::PermissionDenied && error.raw_os_error().is_some() {
-        "; check the directory's owner and mode, and `lsattr`"
-    } else {
-        ""
-    }
 }
 
 /// Returns the path that prevents a replacement of `dest`, and the system's error.

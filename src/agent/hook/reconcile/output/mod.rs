@@ -49,7 +49,7 @@ pub(crate) enum Difference {
 
 /// An I/O error while writing a file, or while reading a file in preparation for the write.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot {verb} {path}: {error}{}", super::writable::explain(.error))]
+#[error("cannot {verb} {path}: {error}{}", explain(.error))]
 pub(crate) struct WriteError {
     verb: &'static str,
     path: PathBuf,
@@ -82,6 +82,17 @@ impl WriteError {
             path: path.to_owned(),
             error,
         }
+    }
+}
+
+/// Returns the probable cause of a failed write and its remedy, to be appended to the error.
+pub(super) fn explain(error: &io::Error) -> &'static str {
+    if error.kind() == io::ErrorKind::ReadOnlyFilesystem {
+        "; if the unit's ProtectSystem= is the cause, add the directory to ReadWritePaths= with `systemctl edit etcd-hooks`, or else remount it"
+    } else if error.kind() == io::ErrorKind::PermissionDenied && error.raw_os_error().is_some() {
+        "; check the directory's owner and mode, and `lsattr`"
+    } else {
+        ""
     }
 }
 

@@ -126,11 +126,7 @@ fn list_v2(subject: &Subject, keys: &[(&str, &[u8])]) -> Tree {
     for (key, _) in keys {
         let key = clean(key);
         let directories = key.match_indices('/').map(|(end, _)| &key[..end]);
-        nodes.extend(
-            directories
-                .filter(|path| is_listed(path))
-                .map(|path| to_directory(path)),
-        );
+        nodes.extend(directories.filter(|path| is_listed(path)).map(to_directory));
         if is_listed(&key) {
             nodes.push(Node {
                 key,

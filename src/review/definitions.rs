@@ -1,11 +1,11 @@
 //! Checks the hook definitions that a change adds, edits or removes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::Checker;
 use super::finding::{Finding, Place, Severity, join_names, parse_line};
-use super::leftovers::DroppedPaths;
 use crate::agent::hook::{Hook, find_announced_service, find_item_node, parse_key_hook};
 use crate::api::Api;
 use crate::fleet::history::KeyDiff;
@@ -27,6 +27,15 @@ pub(crate) struct HookChange<'a> {
     pub(crate) dropped: DroppedPaths,
     /// The new definition, unless it is removed or invalid.
     pub(super) definition: Option<Arc<Definition>>,
+}
+
+/// The paths that a changed or removed hook no longer names, and that no other hook takes over.
+#[derive(Default)]
+pub(crate) struct DroppedPaths {
+    /// The paths, which are left out if the hook is secret.
+    pub(crate) paths: Vec<PathBuf>,
+    /// Whether the hosts remove those that the hook has created.
+    pub(crate) are_pruned: bool,
 }
 
 /// A valid hook in a key, with the positions of its settings.

@@ -1,22 +1,13 @@
 //! Tells what becomes of the files that a change takes out of a hook.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::Checker;
-use super::definitions::HookChange;
+use super::definitions::{DroppedPaths, HookChange};
 use super::finding::{Finding, Severity, join_names};
 use crate::agent::hook::{describe_paths, parse_key_hook};
 use crate::fleet::hook_keys::GroupHost;
-
-/// The paths that a changed or removed hook no longer names, and that no other hook takes over.
-#[derive(Default)]
-pub(crate) struct DroppedPaths {
-    /// The paths, which are left out if the hook is secret.
-    pub(crate) paths: Vec<PathBuf>,
-    /// Whether the hosts remove those that the hook has created.
-    pub(crate) are_pruned: bool,
-}
 
 impl DroppedPaths {
     pub(crate) fn describe(&self) -> Option<String> {

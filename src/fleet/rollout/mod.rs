@@ -16,6 +16,7 @@
 //! - `view`: the identifier of a version of the keys.
 //! - `change`: the requests that modify the records.
 //! - `overview`: the records as the API shows them.
+//! - `scope`: the keys that a hook watches.
 //! - `progress`: a host's report about a state hook.
 //! - `order`: the order among hooks that `after` defines.
 //! - `outcome`: the result of a key change.
@@ -40,6 +41,7 @@ mod overview;
 pub(crate) mod progress;
 mod queue_status;
 mod restart;
+mod scope;
 pub(crate) mod semaphore;
 pub(crate) mod state;
 mod step;
@@ -59,13 +61,14 @@ pub(crate) use outcome::{
 pub(crate) use overview::{
     HostDrains, ListedHalt, ListedHost, ListedRollout, Overview, OwnName, OwnRecords,
 };
-pub(crate) use progress::{HookProgress, KeyScope};
+pub(crate) use progress::HookProgress;
 pub(crate) use queue_status::{
     HookFacts, ListedBlocker, OUTPUT_BYTES_MAX, OutCause, QueuePlace, QueueStatus, RebootQueueing,
     RebootRequest, RolloutQuery, StepOrigin, StepOutput, StepTrust, TurnTerms, TurnWatch,
     to_idle_interval,
 };
 pub(crate) use restart::{HostRestart, Restart, RestartRequest};
+pub(crate) use scope::KeyScope;
 pub(crate) use step::{
     Cause, Condition, DrainCommand, HostStep, Obstacle, OperatorCommand, Phase, REBOOT_LOCK,
     Request, Response, RolloutStep, Verdict,

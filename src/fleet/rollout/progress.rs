@@ -6,7 +6,7 @@ use std::ops::Not;
 use serde::{Deserialize, Serialize};
 
 use super::order::HookOrder;
-use crate::api::Api;
+use super::scope::KeyScope;
 
 /// The name that stands for all hooks that did not fit into a host's report.
 pub(crate) const UNREPORTED: &str = "(unreported)";
@@ -14,16 +14,6 @@ pub(crate) const UNREPORTED: &str = "(unreported)";
 /// The remedy for a report that lacks statuses.
 pub(crate) const INCOMPLETE_REPORT_ADVICE: &str =
     "upgrade that host and the members, or give the host fewer hooks";
-
-/// The keys that a hook watches.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct KeyScope {
-    pub(crate) api: Api,
-    /// The watched keys. If the hook uses a rollout, the first key identifies that rollout.
-    pub(crate) keys: Vec<String>,
-    pub(crate) recursive: bool,
-}
 
 /// The progress of a state hook in applying its keys, measured in v2 indexes or v3 revisions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,28 +65,4 @@ pub(crate) struct HookFailure {
     /// `None` if the cluster has answered no step of this process, or if the host runs release 0.4.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) seen: Option<u64>,
-}
-
-impl KeyScope {
-    /// Returns whether a change to `key` in the keyspace `api` triggers the hook.
-    pub(crate) fn watches(&self, api: Api, key: &str) -> bool {
-        let covers = |watched: &String| {
-            let Some(rest) = key.strip_prefix(watched.trim_end_matches('/')) else {
-                return false;
-            };
-            let is_hidden = api == Api::V2 && rest.contains("/_");
-            let is_below = rest.starts_with('/') && !is_hidden;
-            key == watched || (self.recursive && is_below)
-        };
-
-        self.api == api && self.keys.iter().any(covers)
-    }
-
-    /// Returns whether the hook watches any key at or below `prefix`.
-    pub(crate) fn overlaps(&self, api: Api, prefix: &str) -> bool {
-        let directory = format!("{}/", prefix.trim_end_matches('/'));
-        let has_key_below =
-            self.api == api && self.keys.iter().any(|key| key.starts_with(&directory));
-        has_key_below || self.watches(api, prefix)
-    }
 }

@@ -29,6 +29,7 @@ pub(super) mod keys;
 mod link;
 mod loading;
 mod output;
+mod owned_units;
 mod owners;
 mod plan;
 mod plan_warnings;

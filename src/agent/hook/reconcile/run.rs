@@ -39,7 +39,7 @@ use crate::agent::hook::tail::OutputTail;
 use crate::agent::hook::{PrintLine, hold, sleep_until};
 use crate::client::Client;
 use crate::fleet::report::FollowerFacts;
-use crate::fleet::rollout::progress::{HookProgress, KeyScope};
+use crate::fleet::rollout::{HookProgress, KeyScope};
 use crate::template::sandbox;
 use crate::util::tick::aligned_interval;
 

@@ -3,8 +3,8 @@
 use super::rules::Blocker;
 use crate::agent::services::{list_reported, read_complete_report};
 use crate::client::{Client, Fault};
+use crate::fleet::rollout::KeyScope;
 use crate::fleet::rollout::order::{OrderQuery, OrderWait, RetirementQuery};
-use crate::fleet::rollout::progress::KeyScope;
 
 /// Fails while the retirement of the hook `name` would leave too few healthy instances.
 pub(super) async fn check_instances(

@@ -25,8 +25,9 @@ use crate::agent::hook::schema::file::{Hook, KeySource};
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::status::{self, HookStatus};
 use crate::client::{Client, Fault, HistoryError, RecordError};
+use crate::fleet::rollout::KeyScope;
 use crate::fleet::rollout::order::{HookOrder, OrderQuery, RetirementQuery};
-use crate::fleet::rollout::progress::{HookFailure, HookProgress, KeyScope};
+use crate::fleet::rollout::progress::{HookFailure, HookProgress};
 use crate::util::backoff::Backoff;
 
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));

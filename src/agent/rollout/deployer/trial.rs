@@ -111,6 +111,17 @@ pub(crate) struct Terms {
     pub(crate) hold: Duration,
 }
 
+/// The reason why a host that was granted a turn may no longer disrupt its services.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RenewalError {
+    #[error("the turn has ended")]
+    Ended,
+    #[error("{0}")]
+    Blocked(String),
+    #[error("no other instance can take the traffic of /{0} any more")]
+    NoSubstitute(String),
+}
+
 /// What earlier trials in this run of the hook have shown.
 #[derive(Debug, Default)]
 pub(super) struct TrialHistory {
@@ -168,14 +179,15 @@ impl TrialKind {
 }
 
 impl Terms {
-    /// Takes over the cluster's response to [`Self::confirmation`]. Fails with the reason if the
-    /// host may no longer disrupt its services.
-    pub(crate) fn renew(&mut self, response: Response) -> Result<(), String> {
+    /// Takes over the cluster's response to [`Self::confirmation`].
+    pub(crate) fn renew(&mut self, response: Response) -> Result<(), RenewalError> {
         match (response.verdict, response.blocker) {
             (Verdict::Accepted, _) => {}
-            (Verdict::Outdated, _) => return Err(String::from("the turn has ended")),
-            (Verdict::Wait(_), Some(blocker)) => return Err(blocker.reason),
-            (Verdict::Wait(obstacle), None) => return Err(obstacle.to_string()),
+            (Verdict::Outdated, _) => return Err(RenewalError::Ended),
+            (Verdict::Wait(_), Some(blocker)) => return Err(RenewalError::Blocked(blocker.reason)),
+            (Verdict::Wait(obstacle), None) => {
+                return Err(RenewalError::Blocked(obstacle.to_string()));
+            }
         }
 
         let granted = response
@@ -186,9 +198,7 @@ impl Terms {
         if let Some(key) = earlier.find(|key| !granted.replaceable.contains(key))
             && !granted.is_overridden
         {
-            return Err(format!(
-                "no other instance can take the traffic of /{key} any more"
-            ));
+            return Err(RenewalError::NoSubstitute(key.clone()));
         }
 
         self.granted = granted;

@@ -17,9 +17,9 @@ use crate::agent::hook::event::state::Lock;
 use crate::agent::hook::reconcile::output::{
     Content, NewFile, Rendered, WriteError, is_atomic, sync_each,
 };
+use crate::agent::hook::reconcile::owned_units::{list_owned_units, unload_pruned};
 use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
 use crate::agent::hook::reconcile::rendering::prepare::{PrepareError, Prepared};
-use crate::agent::hook::reconcile::retirement::{list_owned_units, unload_pruned};
 use crate::agent::hook::reconcile::storage::backup;
 use crate::agent::hook::reconcile::storage::good::FileSet;
 use crate::agent::hook::reconcile::storage::owned::OwnedPaths;

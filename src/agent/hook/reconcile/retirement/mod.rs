@@ -16,11 +16,11 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use self::reload::Reload;
-use self::units::{has_property, has_systemd, to_service, to_systemctl};
-pub(super) use self::units::{list_owned_units, unload_pruned};
+use self::units::{has_property, to_systemctl};
 use super::deploy::apply::{ApplyError, Attempt, TrialRecovery};
 use super::deploy::process::TurnProcess;
 use super::output::Signature;
+use super::owned_units::{ANNOUNCER, has_systemd, list_owned_units, to_service};
 use super::plan::StatePlan;
 use super::rendering::prepare::{Prepared, SourceCheck};
 use super::storage::owned;
@@ -229,9 +229,7 @@ impl Retirement {
         }
 
         if self.reload.units.is_empty() || !has_systemd() {
-            let has_stopped_program = stopped
-                .iter()
-                .any(|unit| !unit.starts_with(units::ANNOUNCER));
+            let has_stopped_program = stopped.iter().any(|unit| !unit.starts_with(ANNOUNCER));
             if self.reload.is_command_safe && !has_stopped_program {
                 return Ok(Some(Arc::clone(&self.plan.spec)));
             }

@@ -1,34 +1,15 @@
 //! Determines how many instances of a service must stay healthy, from the `min-healthy` of the hooks
 //! that affect the service. The minimum then binds all turns, reboots and drains.
 
-use std::cell::{OnceCell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::disruption::{Disruption, Hook};
-use super::safety::Safety;
+use super::safety::{Minimum, Safety};
 use crate::fleet::rollout::coordinator::redundancy::Member;
 use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::state::{FleetState, Participant};
-
-/// A minimum above the default of one instance.
-pub(super) struct Minimum<'a> {
-    /// The hook that sets the minimum.
-    pub(super) hook: Hook<'a>,
-    pub(super) required: usize,
-    /// The number of instances that the service has when nothing is down.
-    pub(super) expected: usize,
-    /// The hosts that run the hook, but on which no instance is remembered.
-    pub(super) lacking: Vec<&'a str>,
-}
-
-/// The cached settings and minimums of one snapshot of the queue.
-#[derive(Default)]
-pub(super) struct Minimums<'a> {
-    hooks: OnceCell<Vec<Hook<'a>>>,
-    by_service: RefCell<BTreeMap<ServicePattern<'a>, Vec<Rc<Minimum<'a>>>>>,
-}
 
 impl<'a> Safety<'a> {
     /// Returns how many instances of `service` must stay healthy during `planned`.

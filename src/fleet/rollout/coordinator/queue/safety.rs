@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use super::blocker::Blocker;
 use super::disruption::{Disruption, DisruptionKind, Hook, Waiter};
-use super::minimum::Minimums;
 use crate::fleet::rollout::coordinator::redundancy::{Member, Services, group_by_service};
 use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::instances::ServicePattern;
@@ -32,6 +31,24 @@ pub(super) struct Safety<'a> {
     /// The cached result of checking each rollout for service failures. The value is `Some` if a
     /// service is down, or may be down, on a host that already applied the change.
     pub(super) losses: RefCell<BTreeMap<&'a Group, Option<Blocker>>>,
+}
+
+/// A minimum above the default of one instance.
+pub(super) struct Minimum<'a> {
+    /// The hook that sets the minimum.
+    pub(super) hook: Hook<'a>,
+    pub(super) required: usize,
+    /// The number of instances that the service has when nothing is down.
+    pub(super) expected: usize,
+    /// The hosts that run the hook, but on which no instance is remembered.
+    pub(super) lacking: Vec<&'a str>,
+}
+
+/// The cached settings and minimums of one snapshot of the queue.
+#[derive(Default)]
+pub(super) struct Minimums<'a> {
+    pub(super) hooks: OnceCell<Vec<Hook<'a>>>,
+    pub(super) by_service: RefCell<BTreeMap<ServicePattern<'a>, Vec<Rc<Minimum<'a>>>>>,
 }
 
 impl<'a> Safety<'a> {

@@ -2,8 +2,7 @@
 
 use super::blocker::{Blocker, Shortage};
 use super::disruption::Disruption;
-use super::minimum::Minimum;
-use super::safety::Safety;
+use super::safety::{Minimum, Safety};
 use crate::fleet::rollout::OutCause;
 use crate::fleet::rollout::coordinator::rules::Rule;
 use crate::fleet::rollout::instances::ServicePattern;

@@ -61,10 +61,10 @@ impl Guard {
         if *self.attempt.stage.borrow() >= Stage::Stopping {
             return Err(ApplyError::Interrupted);
         }
-        self.renew_turn(trial).await.map_err(ApplyError::Postponed)
+        self.renew_turn(trial).await
     }
 
-    async fn renew_turn(&mut self, trial: &mut Trial) -> Result<(), String> {
+    async fn renew_turn(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
         let Some(mut request) = trial.terms.confirmation.clone() else {
             return Ok(());
         };
@@ -75,13 +75,15 @@ impl Guard {
         };
 
         let sending = self.attempt.client.send_step(&registration.group, &request);
-        match timeout(REQUEST_TIMEOUT, sending).await {
-            Ok(Ok(response)) => trial.terms.renew(response),
-            Ok(Err(error)) => Err(format!("cannot confirm the turn after prepare: {error}")),
-            Err(_) => Err(String::from(
-                "cannot confirm the turn after prepare: no response",
-            )),
-        }
+        let reason = match timeout(REQUEST_TIMEOUT, sending).await {
+            Ok(Ok(response)) => match trial.terms.renew(response) {
+                Ok(()) => return Ok(()),
+                Err(error) => error.to_string(),
+            },
+            Ok(Err(error)) => format!("cannot confirm the turn after prepare: {error}"),
+            Err(_) => String::from("cannot confirm the turn after prepare: no response"),
+        };
+        Err(ApplyError::Postponed(reason))
     }
 }
 

@@ -3,6 +3,7 @@
 import os
 from pathlib import Path
 
+import pytest
 from fixture.hook_group import HOOKS, HookGroup
 from fixture.hooks import HookHost
 from fixture.processes import wait_for
@@ -48,6 +49,51 @@ def test_an_undo_removes_a_new_file_where_it_had_passed(programs, processes):
     steps = pair.change(pair.to_hook(check=check, templates=to_templates(pair, "app", "beta")), status=5)
     assert [list_files(host) for host in pair.hosts] == [["app"], ["app"]]
     assert steps == [steps[0]] * 2
+
+
+def plant_packaged_paths(group):
+    """Give each host a file and a link, and return the items that displace them."""
+    for host in group.hosts:
+        (host.folder / "default").symlink_to("cron")
+        (host.folder / "cron").write_text("packaged")
+        (host.folder / "cron").chmod(0o640)
+        os.chown(host.folder / "cron", 1, 2)
+    return [group.to_template(name="cron") | {"mode": "0600", "owner": "root"}, {"dest": str(group.shared / "default"), "absent": True}]
+
+
+def assert_packaged_paths(group):
+    for host in group.hosts:
+        assert (host.folder / "cron").read_text() == "packaged"
+        found = (host.folder / "cron").stat()
+        assert (found.st_mode & 0o777, found.st_uid, found.st_gid) == (0o640, 1, 2)
+        assert os.readlink(host.folder / "default") == "cron"
+
+
+@pytest.mark.parametrize("prune", [None, True])
+def test_the_undo_of_an_edit_restores_displaced_paths(programs, processes, prune):
+    pair = HookGroup(programs, processes, "v2", size=2)
+    files = plant_packaged_paths(pair)
+    # Only the first host passes without the link. The command logs the file that it finds.
+    settings = {"check": f"test -L default || mkdir {processes.folder}/passed", "command": "$(cat cron)", "prune": prune}
+    pair.change(pair.to_hook(**settings))
+
+    steps = pair.change(pair.to_hook(files=files, **settings), status=5)
+    assert_packaged_paths(pair)
+    assert [step[1] for step in steps] == ["A1", "packaged"]
+
+
+def test_the_undo_of_an_added_hook_restores_displaced_paths(programs, processes):
+    group = HookGroup(programs, processes, "v2")
+    files = plant_packaged_paths(group)
+    group.change(group.to_hook())
+
+    # The added hook creates no path. It passes, and then the other hook fails the change.
+    added = group.to_hook(templates=None, files=files, command="reload-$(cat cron)")
+    hooks = {"added.yaml": added, "app.yaml": group.to_hook("B", after=["added"], check="false")}
+    applied = group.attempt("apply", group.write({"value": "1"}, others={HOOKS: hooks}), "--undo-on-failure")
+    assert applied.returncode == 5, applied.stderr
+    assert_packaged_paths(group)
+    assert [step[1] for step in group.read_steps()] == ["start", "reload-A1", "reload-packaged"]
 
 
 def test_all_kinds_of_paths_are_rolled_back_and_repaired(programs, processes, start_cluster):

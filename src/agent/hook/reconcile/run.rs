@@ -333,7 +333,7 @@ impl Run {
             prepared.is_outdated |= Box::pin(plan.may_be_replaced(&renderer.client)).await;
             if plan.has_templates() && prepared.hold.is_none() && !prepared.is_outdated {
                 prepared.warnings.extend(writable::list_warnings(&plan));
-                if !plan.prunes() && owned::has_dropped(&plan, &prepared) {
+                if owned::depends_on_undo(&plan, &prepared) {
                     // Without an answer, keep the files. They are then named as leftovers.
                     let asking =
                         Box::pin(undo::find_in_keys(&renderer.client, &plan, prepared.index));

@@ -1,5 +1,6 @@
 //! Recognizes an automatic undo in the history. Like a rollback, such an undo removes the files
-//! that the failed change has created, even in a hook without `prune`.
+//! that the failed change has created, even in a hook without `prune`, and restores those that it
+//! has displaced.
 
 use super::plan::StatePlan;
 use crate::api::Api;

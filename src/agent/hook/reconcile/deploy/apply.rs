@@ -86,6 +86,8 @@ pub(crate) struct Change {
     pub(crate) digests: BTreeMap<PathBuf, String>,
     /// The paths that are removed because the hook no longer names them.
     pruned: BTreeSet<PathBuf>,
+    /// The pruned paths at which an undo restores what the hook has displaced.
+    pub(crate) restored: BTreeSet<PathBuf>,
     is_partial: bool,
     /// Whether the watched keys have changed. Used only for a hook without templates.
     has_key_changes: bool,
@@ -303,6 +305,7 @@ impl Attempt {
             digests,
             changed,
             pruned,
+            restored,
             new,
             edited,
         } = in_thread(move || stage(&plan, &record, files, &removals)).await?;
@@ -326,6 +329,8 @@ impl Attempt {
             let path = dest.display();
             if digests.get(*dest) == Some(&Content::Absent.to_digest()) {
                 self.describe_removal(dest)
+            } else if restored.contains(*dest) {
+                format!("restored {path} as it was before the undone change")
             } else if self.record.files.get(*dest) == digests.get(*dest) {
                 format!("{path} was changed or removed by another program; restored")
             } else {
@@ -334,7 +339,9 @@ impl Attempt {
         });
         Ok(Change {
             lines: lines.collect(),
-            obsolete_units: list_owned_units(&Vec::from_iter(pruned.iter().cloned())),
+            obsolete_units: list_owned_units(&Vec::from_iter(
+                pruned.difference(&restored).cloned(),
+            )),
             index,
             tree,
             is_forced: false,
@@ -342,6 +349,7 @@ impl Attempt {
             has_key_changes,
             digests,
             pruned,
+            restored,
             new,
             edited,
             installed: None,

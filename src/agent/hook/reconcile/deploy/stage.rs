@@ -13,7 +13,7 @@ use crate::agent::hook::reconcile::storage::claim::check_tree_path;
 use crate::agent::hook::reconcile::storage::drift::is_left_alone;
 use crate::agent::hook::reconcile::storage::owned::{OwnedPaths, Removals};
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
-use crate::agent::hook::reconcile::storage::unchecked::{restore_old_files, to_kept_path};
+use crate::agent::hook::reconcile::storage::unchecked::{locate_old, restore_old_files};
 
 /// The staged changes that make the disk match a hook's wanted paths.
 #[derive(Default)]
@@ -23,6 +23,8 @@ pub(crate) struct StagedPaths {
     /// The paths of which more than the mode or the owner changes.
     pub(crate) changed: Vec<PathBuf>,
     pub(crate) pruned: BTreeSet<PathBuf>,
+    /// The pruned paths at which an undo restores what the hook has displaced.
+    pub(crate) restored: BTreeSet<PathBuf>,
     pub(crate) new: Vec<NewFile>,
     /// The externally edited files, which `drift: report` does not overwrite.
     pub(crate) edited: Vec<Rendered>,
@@ -40,8 +42,11 @@ pub(crate) fn stage(
     plan.create_directories()?;
 
     let mut staged = StagedPaths::default();
+    let mut restorations = Vec::new();
     let owned = OwnedPaths::update(plan, |owned| {
-        staged.pruned = owned.begin(plan, record, &paths, removals)
+        restorations = owned.list_restorations(plan, &paths, removals);
+        staged.pruned = owned.begin(plan, record, &paths, removals);
+        owned.begin_restoring(&restorations, removals);
     })?;
     paths.extend(
         staged
@@ -49,6 +54,16 @@ pub(crate) fn stage(
             .iter()
             .map(|dest| Rendered::new(dest.clone(), Content::Absent)),
     );
+
+    let mut copies: BTreeMap<PathBuf, PathBuf> = BTreeMap::new();
+    if !removals.is_deferred {
+        for restoration in restorations {
+            copies.insert(restoration.original.dest.clone(), restoration.copy);
+            paths.push(restoration.original);
+        }
+    }
+    staged.restored.extend(copies.keys().cloned());
+    staged.pruned.extend(copies.keys().cloned());
     staged.digests = to_digests(&paths);
 
     // Put each directory before its content, and otherwise keep the order of the hook's file.
@@ -77,6 +92,10 @@ pub(crate) fn stage(
 
         let new = staging.add(&path)?;
         check_replacement(plan, &owned, new, &staged.digests).map_err(|error| new.error(error))?;
+        if let Some(copy) = copies.get(&path.dest) {
+            // A staged file inherits its ACL from the present file, so use the exact copy instead.
+            new.copy_from(copy).map_err(|error| new.error(error))?;
+        }
         if !is_sync_delayed {
             new.close()?;
         }
@@ -127,6 +146,7 @@ pub(crate) fn prepare_commit(
     is_installed: bool,
 ) -> Result<(), WriteError> {
     save_old_files(plan, new, is_installed)?;
+    OwnedPaths::keep_displaced(plan, new, index, is_installed)?;
 
     if new.iter().any(|file| file.old_digest.is_none()) {
         OwnedPaths::update(plan, |owned| owned.mark_created(new, index))?;
@@ -141,12 +161,7 @@ pub(crate) fn save_old_files(
     is_installed: bool,
 ) -> Result<(), WriteError> {
     for file in new.iter().filter(|file| !file.was_directory) {
-        let kept = to_kept_path(&file.old);
-        let old: &Path = if is_installed {
-            kept.as_path()
-        } else {
-            &file.old
-        };
+        let old: &Path = &locate_old(file, is_installed);
         // Another program may have removed the old file during the checks.
         if old.symlink_metadata().is_err() {
             continue;

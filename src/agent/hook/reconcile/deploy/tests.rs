@@ -520,6 +520,79 @@ fn without_prune_an_undo_removes_only_what_its_change_created() {
     assert_eq!(host.apply(&["a"]), to_paths(&["a", "found", "older"]));
 }
 
+/// Returns a host on which a change has displaced three files and a link, and its earlier paths.
+/// The next change is the undo.
+fn displace(course: Course) -> (Host, Paths) {
+    let mut host = Host::new(&["linked", "removed", "rewritten"]);
+    symlink("nowhere", host.etc("link")).expect("linked");
+    let before = host.read();
+
+    for text in ["first", "second"] {
+        let paths = Paths::from([
+            (PathBuf::from("link"), (Content::Absent, None)),
+            (PathBuf::from("linked"), (Content::Link(text.into()), None)),
+            (PathBuf::from("removed"), (Content::Absent, None)),
+            (
+                PathBuf::from("rewritten"),
+                (Content::File(text.into()), Some(0o600)),
+            ),
+        ]);
+        host.change(&paths, course).expect("applied");
+    }
+    host.removals.undone_since = Some(5);
+    (host, before)
+}
+
+#[test]
+fn an_undo_restores_displaced_paths_despite_a_kill_at_any_step() {
+    for course in [Course::Passes, Course::PassesCheck] {
+        for step in 0.. {
+            let (mut host, before) = displace(course);
+            let displaced = host.read();
+            let is_reached = host.interrupt(&Paths::new(), course, Fault::Kill, step);
+            host.restart(&Paths::new(), course).expect("restarted");
+            assert!([&before, &displaced].contains(&&host.read()), "{step}");
+            assert_eq!(host.apply(&[]), before, "{course:?} at {step}");
+
+            host.removals.undone_since = None;
+            assert_eq!(host.apply(&[]), before, "{course:?} at {step}");
+            assert!(list_left(&host.plan(&Paths::new()).state).is_empty());
+            if !is_reached {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn only_the_undo_of_the_displacing_change_restores() {
+    for undone_since in [None, Some(6)] {
+        let (mut host, _) = displace(Course::Passes);
+        let displaced = host.read();
+        host.removals.undone_since = undone_since;
+        assert_eq!(host.apply(&[]), displaced);
+    }
+}
+
+#[test]
+fn a_restoration_waits_with_the_removals_and_spares_later_files() {
+    let (mut host, mut expected) = displace(Course::Passes);
+    let displaced = host.read();
+    host.removals.is_deferred = true;
+    assert_eq!(host.apply(&[]), displaced);
+
+    host.plant(&["link"]);
+    expected.extend(to_paths(&["link"]));
+    fs::write(host.etc("rewritten"), "edited").expect("written");
+    expected.insert(
+        PathBuf::from("rewritten"),
+        (Content::File("edited".into()), Some(0o600)),
+    );
+
+    host.removals.is_deferred = false;
+    assert_eq!(host.apply(&[]), expected);
+}
+
 #[test]
 fn a_moved_file_belongs_to_its_new_hook() {
     let mut host = Host::new(&[]);

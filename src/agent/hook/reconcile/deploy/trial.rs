@@ -29,7 +29,12 @@ impl Attempt {
 
         let comparing = in_thread(move || {
             if let Some(files) = &mut files {
-                let pruned = OwnedPaths::peek(&plan.state).list_removals(&plan, files, &removals);
+                let owned = OwnedPaths::peek(&plan.state);
+                let pruned = owned.list_removals(&plan, files, &removals);
+                if !removals.is_deferred {
+                    let due = owned.list_restorations(&plan, files, &removals);
+                    files.extend(due.into_iter().map(|restoration| restoration.original));
+                }
                 files.extend(
                     pruned
                         .into_iter()
@@ -187,6 +192,7 @@ impl Attempt {
 
         let plan = Arc::clone(&self.plan);
         let mut files = in_thread(move || FileSet::capture(&plan)).await?;
+        files.forget(&change.restored);
         // If another program has edited a file, use the template's output as the rollback copy, so
         // that a rollback does not restore the edit.
         for file in &change.edited {

@@ -331,6 +331,14 @@ impl NewFile {
         Ok(())
     }
 
+    /// Replaces the staged content by a synced copy of `source`, with its extended attributes.
+    pub(super) fn copy_from(&mut self, source: &Path) -> io::Result<()> {
+        self.unsynced = None;
+        self.link_warning = None;
+        remove_if_exists(&self.temporary)?;
+        copy(source, &self.temporary)
+    }
+
     pub(super) fn error(&self, error: io::Error) -> WriteError {
         WriteError::new(&self.dest, error)
     }

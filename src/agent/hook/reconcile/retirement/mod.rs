@@ -104,12 +104,12 @@ impl Retirement {
         })
     }
 
-    /// Lists the units to stop. Returns `None` if no file is to be removed, as after a rename.
+    /// Lists the units to stop. Returns `None` if no file is to change, as after a rename.
     pub(in crate::agent::hook) fn find_work(&self) -> Result<Option<Vec<String>>, ApplyError> {
         restore_old_files(&self.plan).map_err(ApplyError::Write)?;
 
         let pruned = owned::list_prunable(&self.plan, &self.target);
-        if pruned.is_empty() {
+        if pruned.is_empty() && owned::list_restorable(&self.plan, &self.target).is_empty() {
             return Ok(None);
         }
         Ok(Some(list_owned_units(&pruned)))

@@ -32,6 +32,11 @@ pub(crate) fn locate_removed(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
     locate_in("removed", plan, dest)
 }
 
+/// Returns the path that keeps what was at `dest` before a hook began to name it.
+pub(crate) fn locate_displaced(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
+    locate_in("displaced", plan, dest)
+}
+
 fn locate_in(directory: &str, plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
     let directory = plan.state.with_file_name(directory);
     let mut path = directory.join(dest.strip_prefix("/").ok()?);
@@ -57,6 +62,11 @@ pub(crate) fn save(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<(
 /// Saves `source` as the last content of the removed file `dest`.
 pub(crate) fn save_removed(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<()> {
     save_as(locate_removed(plan, dest), source)
+}
+
+/// Saves `source` as what an automatic undo restores at `dest`.
+pub(crate) fn save_displaced(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<()> {
+    save_as(locate_displaced(plan, dest), source)
 }
 
 fn save_as(path: Option<PathBuf>, source: &Path) -> io::Result<()> {

@@ -198,6 +198,11 @@ impl FileSet {
         }
     }
 
+    /// Excludes paths that are no longer the hook's, because their copies would become stale.
+    pub(crate) fn forget(&mut self, dests: &BTreeSet<PathBuf>) {
+        self.files.retain(|dest, _| !dests.contains(dest));
+    }
+
     /// Excludes files from the rollback if another program has edited them, so that the edits are
     /// preserved. Applies only to a hook with `drift: report`.
     pub(crate) fn without_edited(mut self, plan: &StatePlan, record: &RenderRecord) -> Self {

@@ -222,6 +222,15 @@ pub(crate) fn to_kept_path(target: &Path) -> PathBuf {
     output::to_temporary(target, KEPT)
 }
 
+/// Returns where the old version of `file` is, before or after a provisional install.
+pub(crate) fn locate_old(file: &NewFile, is_installed: bool) -> PathBuf {
+    if is_installed {
+        to_kept_path(&file.old)
+    } else {
+        file.old.to_path_buf()
+    }
+}
+
 fn keep_old_path(file: &NewFile) -> io::Result<OldFile> {
     directory::remove_temporary(&to_kept_path(&file.old))?;
     if !file.was_directory {

@@ -18,15 +18,35 @@ pub(crate) fn list_prunable(plan: &StatePlan, prepared: &Prepared) -> Vec<PathBu
     Vec::from_iter(OwnedPaths::peek(&plan.state).list_removals(plan, wanted, &removals))
 }
 
-/// Returns whether `prepared` lacks a path that the hook has created, and has not yet left behind.
-pub(crate) fn has_dropped(plan: &StatePlan, prepared: &Prepared) -> bool {
-    let owned = OwnedPaths::peek(&plan.state);
-    prepared.files.as_ref().is_ok_and(|wanted| {
-        owned
-            .list_dropped(wanted)
-            .iter()
-            .any(|(_, path)| path.state != PathState::Left)
-    })
+/// Returns the displaced paths that applying `prepared` restores along with its removals.
+pub(crate) fn list_restorable(plan: &StatePlan, prepared: &Prepared) -> Vec<PathBuf> {
+    let Ok(wanted) = &prepared.files else {
+        return Vec::new();
+    };
+
+    let due = OwnedPaths::peek(&plan.state).list_restorations(plan, wanted, &prepared.removals);
+    due.into_iter()
+        .map(|restoration| restoration.original.dest)
+        .collect()
+}
+
+/// Returns whether `prepared` lacks a path that only an automatic undo would remove or restore, and
+/// that the hook has not yet left behind.
+pub(crate) fn depends_on_undo(plan: &StatePlan, prepared: &Prepared) -> bool {
+    let Ok(wanted) = &prepared.files else {
+        return false;
+    };
+
+    let mut owned = OwnedPaths::peek(&plan.state);
+    for path in wanted {
+        owned.paths.remove(&path.dest);
+    }
+    owned
+        .paths
+        .retain(|_, path| !matches!(path.state, PathState::Left | PathState::Spared));
+
+    let has_displaced = owned.paths.values().any(|path| path.displaced.is_some());
+    has_displaced || !plan.prunes() && !owned.list_dropped(wanted).is_empty()
 }
 
 /// Returns the existing paths that the hook no longer names, and that no other hook has taken.
@@ -45,7 +65,8 @@ pub(crate) fn list_left_by(plan: &StatePlan, prepared: &Prepared) -> Vec<PathBuf
     let named = BTreeSet::from_iter(wanted.iter().map(|path| path.dest.as_path()));
     let mut left = list_existing(&plan.state, |dest, _| !named.contains(dest));
     if !left.is_empty() {
-        let pruned = BTreeSet::from_iter(list_prunable(plan, prepared));
+        let mut pruned = BTreeSet::from_iter(list_prunable(plan, prepared));
+        pruned.extend(list_restorable(plan, prepared));
         left.retain(|dest| !pruned.contains(dest));
     }
     left
@@ -67,7 +88,10 @@ fn list_existing(state: &Path, is_listed: impl Fn(&Path, &OwnedPath) -> bool) ->
         }
     }
     paths.retain(|dest, path| {
-        is_listed(dest, path) && !needed.contains(&path.resolved) && path.is_at(dest)
+        is_listed(dest, path)
+            && !needed.contains(&path.resolved)
+            && path.is_at(dest)
+            && !path.is_restored(dest)
     });
 
     if !paths.is_empty() {

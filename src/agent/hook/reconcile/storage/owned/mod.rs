@@ -4,6 +4,7 @@
 //! staged, and marked as created before it appears. A path without that mark is never pruned, so
 //! losing the record loses no file.
 
+mod displaced;
 mod listing;
 mod neighbors;
 mod pruning;
@@ -29,7 +30,9 @@ use crate::agent::hook::reconcile::rendering::copies::list_implied_directories;
 use crate::agent::hook::schema::directory::check_private_file;
 use crate::fleet::rollout::Gap;
 
-pub(crate) use listing::{has_dropped, list_left, list_left_by, list_present, list_prunable};
+pub(crate) use listing::{
+    depends_on_undo, list_left, list_left_by, list_present, list_prunable, list_restorable,
+};
 
 /// The version of the `NAME.paths` file format.
 const FORMAT: u32 = 1;
@@ -47,7 +50,7 @@ pub(crate) struct Removals {
     /// Whether obsolete paths stay for now, because another hook may still refer to them.
     pub(crate) is_deferred: bool,
     /// The index of a failed change that was undone automatically. The paths that were created
-    /// since then are removed even without `prune`.
+    /// since then are removed even without `prune`, and those that were displaced are restored.
     pub(crate) undone_since: Option<u64>,
 }
 
@@ -72,13 +75,18 @@ struct OwnedPath {
     is_directory: bool,
     /// Whether `is_directory` has changed since the last successful change.
     changes_kind: bool,
+    /// The digest of what is to replace an existing path, until the first change that names it passes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    incoming: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    displaced: Option<Displaced>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum PathState {
     Named,
-    /// An unfinished change removes the path, so a rollback restores it.
+    /// An unfinished change removes the hook's version of the path, so a rollback restores it.
     Removing,
     /// The path is obsolete, and its removal waits for other hooks.
     Deferred,
@@ -86,6 +94,23 @@ enum PathState {
     Left,
     /// The path left the hook without a recorded removal, such as through a restore.
     Spared,
+}
+
+/// The record of a displaced file or link, of which the state directory has a copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Displaced {
+    /// The store index for which the original was displaced.
+    index: u64,
+    original: Fingerprint,
+    /// The digest of what the hook has put in its place. The state file may have a later one.
+    replacement: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Fingerprint {
+    digest: String,
+    /// The mode, the user and the group of a regular file.
+    access: Option<[u32; 3]>,
 }
 
 impl Removals {
@@ -127,6 +152,7 @@ impl OwnedPaths {
         if check_private_file(path).is_err() {
             for entry in owned.paths.values_mut() {
                 entry.created = None;
+                entry.displaced = None;
             }
         }
         Ok(owned)
@@ -233,12 +259,23 @@ impl OwnedPaths {
                 named_at_ms: now_ms,
                 is_directory,
                 changes_kind: false,
+                incoming: None,
+                displaced: None,
             });
+
+            let is_takeover = path.state != PathState::Named
+                && !record.files.contains_key(dest)
+                && path.is_at(dest);
+            if is_takeover {
+                path.displaced = None;
+            }
+            if is_takeover || path.incoming.is_some() {
+                path.incoming = Some(content.to_digest());
+            }
 
             if path.state != PathState::Named {
                 path.named_at_ms = now_ms;
-                let may_have_moved =
-                    path.created.is_none() && !record.files.contains_key(dest) && path.is_at(dest);
+                let may_have_moved = is_takeover && path.created.is_none();
                 if may_have_moved {
                     neighbors
                         .get_or_insert_with(|| Neighbors::read(&plan.state))
@@ -256,7 +293,9 @@ impl OwnedPaths {
     /// Marks the paths that `new` is about to create.
     pub(crate) fn mark_created(&mut self, new: &[NewFile], index: u64) {
         for file in new.iter().filter(|file| file.old_digest.is_none()) {
-            if let Some(path) = self.paths.get_mut(&file.dest) {
+            if let Some(path) = self.paths.get_mut(&file.dest)
+                && path.state == PathState::Named
+            {
                 path.created.get_or_insert(index);
             }
         }
@@ -296,6 +335,7 @@ impl OwnedPaths {
     pub(crate) fn finish(&mut self) {
         self.paths.retain(|dest, path| {
             path.changes_kind = false;
+            path.incoming = None;
             let exists = path.is_at(dest);
             if !exists || path.state == PathState::Removing {
                 path.created = None;
@@ -311,7 +351,11 @@ impl OwnedPaths {
                 }
                 path.state = PathState::Left;
             }
-            exists || path.state == PathState::Named
+
+            let awaits_restoration = path.state == PathState::Deferred && path.displaced.is_some();
+            path.state == PathState::Named
+                || awaits_restoration
+                || exists && !path.is_restored(dest)
         });
     }
 }

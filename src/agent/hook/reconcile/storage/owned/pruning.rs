@@ -30,7 +30,7 @@ impl OwnedPaths {
                 })
             };
             let must_stay = may_be_unreadable || removals.is_deferred && can_wait();
-            (plan.prunes() || is_undone) && !must_stay
+            (plan.prunes() || is_undone) && !must_stay && !path.is_displacement_undone(removals)
         });
         if dropped.is_empty() || self.has_other_history(removals, &RenderRecord::peek(&plan.state))
         {

@@ -147,21 +147,21 @@ impl ObservedFleet {
         let spellings = [(Api::V2, &*absolute), (Api::V3, &*absolute), (Api::V3, key)];
         let follower = spellings
             .into_iter()
-            .filter(|(api, key)| self.has_key(*api, key))
+            .filter(|(api, key)| has_key(&self.store, *api, key))
             .find_map(|(api, key)| {
                 let mut failing = self.failing_followers.iter();
                 failing.find(|follower| follower.follows(&self.store, api, key))
             })?;
         Some(follower.name.clone())
     }
+}
 
-    fn has_key(&self, api: Api, key: &str) -> bool {
-        match api {
-            Api::V2 => self.store.peek(key).is_some(),
-            Api::V3 => {
-                let range = KeyRange::single(key.to_owned().into());
-                self.store.keyspace().has_keys(&range)
-            }
+pub(super) fn has_key(store: &Store, api: Api, key: &str) -> bool {
+    match api {
+        Api::V2 => store.peek(key).is_some(),
+        Api::V3 => {
+            let range = KeyRange::single(key.to_owned().into());
+            store.keyspace().has_keys(&range)
         }
     }
 }

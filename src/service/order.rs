@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::Semaphore;
 
-use super::observations::observe_hooks;
+use super::observations::{has_key, observe_hooks};
 use super::record_error::RecordError;
 use super::rollout_rights::{identify_sender, may_follow};
 use super::{Refused, Service};
@@ -135,8 +135,15 @@ fn decide(
     let turns = Queue::new(table.state(), &list_announced);
 
     if let Some(retirement) = &query.retirement {
+        let exists = |api: Api, key: &str| has_key(store, api, key);
         return Ok(Clearance {
-            removal_wait: turns.find_retirement_wait(&hook_reports, host, &query.hook, retirement),
+            removal_wait: turns.find_retirement_wait(
+                &hook_reports,
+                host,
+                &query.hook,
+                retirement,
+                &exists,
+            ),
             ..Clearance::default()
         });
     }

@@ -12,6 +12,7 @@ mod queue;
 mod repetition;
 mod restarts;
 mod results;
+mod retirement;
 mod roles;
 mod site;
 mod table;

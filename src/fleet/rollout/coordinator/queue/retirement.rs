@@ -7,10 +7,15 @@ use std::collections::BTreeSet;
 
 use super::Queue;
 use super::disruption::{Disruption, DisruptionKind};
+use crate::api::Api;
+use crate::fleet::hook_source::to_hook_name;
 use crate::fleet::rollout::coordinator::HookReports;
 use crate::fleet::rollout::instances::ServicePattern;
 use crate::fleet::rollout::order::{OrderWait, RetirementQuery};
-use crate::fleet::rollout::{Group, matches_service_name};
+use crate::fleet::rollout::{Group, KeyScope, matches_service_name};
+
+/// A function that returns whether a key exists.
+type HasKey<'k> = &'k dyn Fn(Api, &str) -> bool;
 
 impl<'a> Queue<'a> {
     /// Returns why `host` must not retire the hook `name` yet.
@@ -20,8 +25,9 @@ impl<'a> Queue<'a> {
         host: &'a str,
         name: &str,
         query: &RetirementQuery,
+        has_key: HasKey<'_>,
     ) -> Option<OrderWait> {
-        let keepers = self.list_keepers(reports, name, query);
+        let keepers = self.list_keepers(reports, name, query, has_key);
         let is_unsettled =
             reports.is_incomplete || keepers.iter().any(|(keeper, _)| keeper == host);
 
@@ -61,14 +67,21 @@ impl<'a> Queue<'a> {
         reports: &HookReports,
         name: &str,
         query: &RetirementQuery,
+        has_key: HasKey<'_>,
     ) -> Vec<(String, Group)> {
         let is_deleted = query.deleted_key.is_some();
         let mut keepers = Vec::new();
 
         for (host, report) in &reports.hosts {
+            let key = report.hook_keys.get(name);
+            let api = report
+                .source
+                .as_ref()
+                .map_or(query.api, |source| source.api);
+            let has_same_key = key == query.deleted_key.as_ref();
             // The change may also have deleted the key of a silent host, which cannot say so.
-            let has_same_key = report.hook_keys.get(name) == query.deleted_key.as_ref();
-            if is_deleted && (has_same_key || report.is_silent) {
+            let has_missed_deletion = report.is_silent && key.is_some_and(|key| !has_key(api, key));
+            if is_deleted && (has_same_key || has_missed_deletion) {
                 continue;
             }
             for (group, hook) in &report.hooks {
@@ -81,7 +94,15 @@ impl<'a> Queue<'a> {
         // Add the registered hosts, because a member that restarts loses the reports of dead hosts.
         for (group, rollout) in &self.state.rollouts {
             for (host, participant) in &rollout.participants {
-                if !is_deleted && group.hook == name && participant.hook.trust.is_trusted() {
+                if group.hook != name || !participant.hook.trust.is_trusted() {
+                    continue;
+                }
+
+                let keeps_hook = query.deleted_key.as_deref().is_none_or(|deleted| {
+                    !reports.hosts.contains_key(host)
+                        && !has_lost_definition(&participant.hook.scope(group), deleted, has_key)
+                });
+                if keeps_hook {
                     keepers.push((host.clone(), group.clone()));
                 }
             }
@@ -146,4 +167,16 @@ impl<'a> Queue<'a> {
             service.name()
         ))
     }
+}
+
+/// Returns whether a registered hook was defined in the key `deleted`, or in another deleted key.
+/// The records do not name the key of a definition, but a hook watches it after its first key.
+fn has_lost_definition(scope: &KeyScope, deleted: &str, has_key: HasKey<'_>) -> bool {
+    if scope.watches(scope.api, deleted) {
+        return true;
+    }
+
+    let mut candidates = Vec::from_iter(scope.keys.iter().skip(1));
+    candidates.retain(|key| to_hook_name(key) == to_hook_name(deleted));
+    !candidates.is_empty() && candidates.iter().all(|key| !has_key(scope.api, key))
 }

@@ -38,9 +38,13 @@ pub(super) async fn check_instances(
         Err(error) => error,
     };
 
-    // Members of release 0.4.0 refuse the query. A deleted key leaves all of its hosts anyway.
+    // Members of release 0.4.0 lack the endpoint. A deleted key leaves all of its hosts anyway.
+    if error.is_unsupported() && retirement.deleted_key.is_some() {
+        return Ok(());
+    }
+
     let is_refused = error.fault() != Fault::Unavailable;
-    if is_refused && (retirement.deleted_key.is_some() || !announces(client, services).await) {
+    if is_refused && !announces(client, services).await {
         return Ok(());
     }
     Err(Blocker::Fleet(OrderWait {

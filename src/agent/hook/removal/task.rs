@@ -24,7 +24,7 @@ use crate::agent::hook::reconcile::{ApplyError, Retirement, fetch_last_change, f
 use crate::agent::hook::schema::file::{Hook, KeySource};
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::status::{self, HookStatus};
-use crate::client::{Client, Fault, HistoryError, RecordError};
+use crate::client::{Client, HistoryError, RecordError};
 use crate::fleet::rollout::KeyScope;
 use crate::fleet::rollout::order::{HookOrder, OrderQuery, RetirementQuery};
 use crate::fleet::rollout::progress::{HookFailure, HookProgress};
@@ -278,9 +278,15 @@ impl RemovalTask {
                 Some(wait) => Err(Blocker::Fleet(wait).into()),
                 None => Ok(()),
             },
-            Err(error) if error.fault() == Fault::Unavailable => Err(RemovalError::Order(error)),
-            // Members of release 0.4.0 know no order, so only the order on this host holds.
-            Err(_) => Ok(()),
+            // Members of release 0.4.0 know no order, and a host without a name cannot ask for it.
+            Err(error) if error.is_final() => {
+                let text = format!(
+                    "warning: the retirement does not wait for the hooks of other hosts, because the cluster cannot order them: {error}"
+                );
+                (self.print)(Some(&self.name), &text);
+                Ok(())
+            }
+            Err(error) => Err(RemovalError::Order(error)),
         }
     }
 

@@ -219,7 +219,9 @@ fn add_conversions(engine: &mut Environment<'static>) {
         values.collect::<Result<Vec<_>, Error>>().map(Value::from)
     });
 
-    engine.add_filter("b64encode", |text: &str| STANDARD.encode(text));
+    engine.add_filter("b64encode", |text: &str| {
+        trace::check_intact(text).map(|text| STANDARD.encode(text))
+    });
     engine.add_filter("b64decode", |text: &str| {
         let bytes = STANDARD
             .decode(text)

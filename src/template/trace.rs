@@ -171,6 +171,23 @@ pub(crate) fn take_binary() -> Option<String> {
     TRACE.with_borrow_mut(|trace| trace.binary.take())
 }
 
+/// Returns whether `text` has U+FFFD, either literally or escaped for JSON, YAML or a URL.
+pub(crate) fn has_replaced_bytes(text: &str) -> bool {
+    let spellings = ["\u{fffd}", "\\ufffd", "\\uFFFD", "%EF%BF%BD"];
+    spellings
+        .into_iter()
+        .any(|spelling| text.contains(spelling))
+}
+
+/// Returns `text`, unless it has the replaced bytes of a value that is not UTF-8. Call this before
+/// an encoding or a hash hides the damage.
+pub(crate) fn check_intact(text: &str) -> Result<&str, Error> {
+    TRACE.with_borrow(|trace| match &trace.binary {
+        Some(message) if has_replaced_bytes(text) => Err(invalid(message)),
+        Some(_) | None => Ok(text),
+    })
+}
+
 /// Returns a node's key, shortened for error messages.
 fn shorten_key(node: &TreeNode) -> Arc<str> {
     const SHORT_BYTES_MAX: usize = 80;

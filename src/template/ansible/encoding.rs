@@ -9,6 +9,7 @@ use ring::digest;
 use super::call::{Call, Table};
 use super::python::Date;
 use crate::template::text::invalid;
+use crate::template::trace::check_intact;
 use crate::yaml::typed::{Typed, read_value};
 
 /// The encoding and hashing filters that are available both in the default syntax and under
@@ -20,13 +21,17 @@ pub(super) const COMMON: Table = &[
     ("hash", hash),
     ("md5", |call| hash_with(call, "md5")),
     ("sha1", |call| hash_with(call, "sha1")),
-    ("to_uuid", |call| call.convert(to_uuid)),
+    ("to_uuid", |call| {
+        check_intact(&call.to_text()?)?;
+        call.convert(to_uuid)
+    }),
 ];
 
 /// The Ansible-compatible filters that replace the default implementations under `syntax: ansible`.
 pub(super) const EXACT: Table = &[
     ("b64decode", decode_base64),
     ("b64encode", |call| {
+        check_intact(&call.to_text()?)?;
         call.convert(|text| BASE64.encode(text.as_bytes()))
     }),
 ];
@@ -41,6 +46,8 @@ fn hash(call: &mut Call) -> Result<Value, Error> {
 
 fn hash_with(call: &Call, algorithm: &str) -> Result<Value, Error> {
     let text = call.to_text()?;
+    check_intact(&text)?;
+
     let algorithm = match algorithm {
         "md5" => return Ok(HEXLOWER.encode(&Md5::digest(text)).into()),
         "sha1" => &digest::SHA1_FOR_LEGACY_USE_ONLY,

@@ -9,6 +9,7 @@ use minijinja::{Error, ErrorKind};
 use super::format::{print, printf, show};
 use super::value::{entries, from_json, integer, is_nil, list, mismatch, text};
 use crate::template::text::{check_size, find_control, invalid, is_printable};
+use crate::template::trace::check_intact;
 use crate::yaml::scalar::decode_base64;
 
 const SEQUENCE_MAX: i64 = 100_000;
@@ -126,7 +127,7 @@ fn make_text(name: &str, arguments: &[Value]) -> Result<String, Error> {
             .strip_suffix(text(end)?)
             .unwrap_or(text(x)?)
             .to_owned(),
-        ("base64Encode", [x]) => STANDARD.encode(text(x)?),
+        ("base64Encode", [x]) => STANDARD.encode(check_intact(text(x)?)?),
         ("join", [x, by]) => {
             check_size(length(x)? * length(by)?)?;
             list(x)?

@@ -42,6 +42,7 @@ use self::findings::WARNINGS_MAX;
 use self::probe::Mode;
 use self::program::{Program, Source};
 use super::host::HostFacts;
+use super::trace::has_replaced_bytes;
 use crate::api::Api;
 use crate::watched::tree::Tree;
 use crate::yaml::report::escape_controls;
@@ -142,9 +143,7 @@ pub(crate) fn render(input: &Input<'_>) -> Result<Output, RenderError> {
     // template tests and skips, must not stop a balancer.
     if let Some(message) = &findings.binary {
         let message = format!("{name}: {}", escape_controls(message));
-        let is_damaged =
-            |text: &String| text.contains(char::REPLACEMENT_CHARACTER) || text.contains("\\ufffd");
-        if result.as_ref().is_ok_and(is_damaged) {
+        if result.as_ref().is_ok_and(|text| has_replaced_bytes(text)) {
             return Err(RenderError::new(message));
         }
         warnings.push(message);

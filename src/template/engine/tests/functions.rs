@@ -1,6 +1,8 @@
 //! The functions that read keys, and the form of errors.
 
-use super::{ANSIBLE, LENIENT, STRICT, render_with};
+use super::{ANSIBLE, LENIENT, OrderVerdicts, STRICT, render_tree, render_with};
+use crate::api::Api;
+use crate::watched::tree::Tree;
 
 const KEYS: &[(&str, &str)] = &[
     ("/s/web/a", "10.0.0.1:80"),
@@ -158,4 +160,31 @@ fn a_macro_sees_an_outer_variable_that_it_only_slices() {
     let released = render_with(text, LENIENT, &[], &[]).expect("it renders");
     assert_eq!((released.text.as_str(), released.warnings.len()), ("0.", 1));
     assert!(released.warnings[0].contains("outer variable `l`"));
+}
+
+#[test]
+fn no_filter_hides_the_replaced_bytes_of_a_binary_value() {
+    for options in [LENIENT, ANSIBLE] {
+        for filter in [
+            "b64encode",
+            "trim | b64encode",
+            "sha1",
+            "to_uuid",
+            "urlencode",
+        ] {
+            let text = format!("{{{{ node('/s/k').value | {filter} }}}}");
+            let render = |value: &[u8]| {
+                let mut tree = Tree::empty("/s", Api::V2, 1);
+                tree.assume("/s/k", Some(value), &mut Default::default());
+                render_tree(&OrderVerdicts::new(), &text, options, tree, &[])
+            };
+
+            assert!(render("a\u{fffd}".as_bytes()).is_ok(), "{filter}");
+            let result = render(&b"a\xff"[..]);
+            assert!(
+                result.is_err_and(|error| error.to_string().contains("not UTF-8")),
+                "{filter}"
+            );
+        }
+    }
 }

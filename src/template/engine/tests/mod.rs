@@ -39,6 +39,16 @@ fn render_after(
     for (key, value) in keys {
         tree.assume(key, Some(value.as_bytes()), &mut Default::default());
     }
+    render_tree(order_verdicts, text, options, tree, vars)
+}
+
+fn render_tree(
+    order_verdicts: &OrderVerdicts,
+    text: &str,
+    options: Options,
+    tree: Tree,
+    vars: &[&str],
+) -> Result<Output, RenderError> {
     let host = HostFacts {
         name: Some(String::from("w1")),
         ..HostFacts::default()

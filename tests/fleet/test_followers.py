@@ -166,6 +166,20 @@ def test_a_follower_confirms_only_after_its_last_step(fleet, worker, processes, 
     (balancer.folder / "hold-command").unlink()
 
 
+def test_a_follower_whose_change_is_stuck_in_the_order_counts_as_failing(fleet, worker, processes):
+    service = Service(fleet.members[2], "v2", "ordered")
+    service.write("first")
+    balancer = HookHost(fleet.programs, processes, worker.label, f"unix://{worker.socket}", service.api)
+    settings = {"key": service.directory, "templates": [{"dest": str(balancer.file), "inline": "list"}], "command": "true"}
+
+    balancer.configure(**settings, after=["missing"]).start()
+    balancer.wait_for("halted", None, "names missing")
+    service.wait_for_pending({"lb": True})
+
+    balancer.configure(**settings).wait_for("up to date", "list")
+    service.wait_for_pending({})
+
+
 @both_keyspaces
 def test_a_failing_follower_is_named_until_it_recovers_or_is_drained(fleet, worker, processes, api):
     service = Service(fleet.members[2], api, f"failing-{api}")

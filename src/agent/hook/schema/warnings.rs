@@ -45,6 +45,7 @@ impl Hook {
             add(None, "key", Some(text.to_owned()));
         }
         add(None, "verify", self.warn_of_missing_guards());
+        add(None, "after", self.warn_of_waiting_balancer());
         add(None, "min-healthy", self.warn_of_useless_minimum());
 
         let variables = Vec::from_iter(self.environment.iter().map(|(_, value)| value.clone()));
@@ -116,10 +117,7 @@ impl Hook {
         self.verify.as_ref()?;
 
         // A balancer must follow its backends at once, and must not return to an older list of them.
-        let mut keys = self.more_keys.iter().chain([&self.key]);
-        let follows_services =
-            keys.any(|key| key.trim_start_matches('/').split('/').next() == Some("services"));
-        if follows_services && self.at_once.is_none() {
+        if self.is_balancer() {
             return None;
         }
 
@@ -137,6 +135,24 @@ impl Hook {
             (false, false) => return None,
         };
         Some(format!("a change that fails `verify` {harm}; add {remedy}"))
+    }
+
+    fn warn_of_waiting_balancer(&self) -> Option<String> {
+        if self.after.is_empty() || !self.is_balancer() || !self.turn.may_follow {
+            return None;
+        }
+        Some(String::from(
+            "with `after`, this hook applies no announcement while it waits, so a failed backend keeps its traffic; \
+             render the backends in a hook without `after`",
+        ))
+    }
+
+    /// Returns whether the hook watches announcements, and takes no turns.
+    fn is_balancer(&self) -> bool {
+        let mut keys = self.more_keys.iter().chain([&self.key]);
+        let follows_services =
+            keys.any(|key| key.trim_start_matches('/').split('/').next() == Some("services"));
+        follows_services && self.at_once.is_none()
     }
 
     fn warn_of_useless_minimum(&self) -> Option<String> {
@@ -311,6 +327,21 @@ mod tests {
         ] {
             let rest = format!("files: [{{dest: /b, {item}}}]");
             assert_eq!(list_settings("/a", "dest: /a", &rest), expected, "{item}");
+        }
+    }
+
+    #[test]
+    fn a_balancer_should_not_wait_for_another_hook() {
+        for (key, rest, expected) in [
+            ("/services/web", "after: [tls]", "after"),
+            ("/services/web", "after: [tls]\nfollower: false", ""),
+            ("/a", "after: [tls]", ""),
+        ] {
+            assert_eq!(
+                list_settings(key, "dest: /a", rest),
+                expected,
+                "{key} {rest}"
+            );
         }
     }
 

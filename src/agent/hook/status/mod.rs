@@ -135,7 +135,7 @@ pub(crate) struct HookStatus {
     /// use this to wait until, for example, a load balancer has removed their service.
     ///
     /// `None` for event hooks, and for hooks with `rollout` or `follower: false`. Read this field
-    /// through [`HookStatus::to_follower`], which fills in `is_failing`.
+    /// through [`HookStatus::to_follower`], which adds the hook's own faults to `is_failing`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
     /// The keys that a state hook watches, and its progress in applying them. This field omits

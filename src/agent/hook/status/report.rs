@@ -80,7 +80,7 @@ impl HookStatus {
             Condition::Held | Condition::Failing | Condition::Stopped | Condition::RolledBack
         );
         Some(FollowerFacts {
-            is_failing: self.is_dead() || has_failed || self.has_lost_keys(now),
+            is_failing: facts.is_failing || self.is_dead() || has_failed || self.has_lost_keys(now),
             ..facts
         })
     }

@@ -117,8 +117,17 @@ impl Guard {
             order.was_after.clear();
         }
 
+        // A follower cannot confirm a withdrawal while its change is stuck. Do not count other waits,
+        // because a failing follower would block the turns that it is waiting for.
+        let is_change_stuck =
+            wait.is_some_and(|wait| wait.is_stuck) && !self.deployer.machine().is_current();
+
         let before = self.notify.update(&plan.name, |status| {
             status.is_behind = false;
+            if let Some(follower) = &mut status.follower {
+                follower.is_failing = is_change_stuck;
+            }
+
             let progress = status.progress.as_mut()?;
             match wait {
                 Some(wait) if wait.is_stuck => {

@@ -81,6 +81,22 @@ def test_the_undo_of_an_edit_restores_displaced_paths(programs, processes, prune
     assert_packaged_paths(pair)
     assert [step[1] for step in steps] == ["A1", "packaged"]
 
+    [untouched] = [host for host in pair.hosts if host.name != steps[0][0]]
+    assert "has left" not in untouched.read_log()
+
+
+def test_an_undo_to_a_hook_without_files_removes_and_restores(programs, processes):
+    pair = HookGroup(programs, processes, "v2", size=2)
+    files = plant_packaged_paths(pair)
+    pair.change(pair.to_hook(command="$(cat cron)", templates=None, once=True, on_failure=None))
+
+    # Only the first host passes with the files.
+    check = f"test -e passed || {{ mkdir {processes.folder}/passed && touch passed; }}"
+    steps = pair.change(pair.to_hook(command="$(cat cron)", files=files, check=check), status=5)
+    assert_packaged_paths(pair)
+    assert [list_files(host) for host in pair.hosts] == [[], []]
+    assert [step[1] for step in steps if step[0] == steps[0][0]] == ["A1", "packaged"]
+
 
 def test_the_undo_of_an_added_hook_restores_displaced_paths(programs, processes):
     group = HookGroup(programs, processes, "v2")

@@ -331,14 +331,19 @@ impl Run {
 
             prepared.sources = SourceCheck::run(&plan, probe, confirmed);
             prepared.is_outdated |= Box::pin(plan.may_be_replaced(&renderer.client)).await;
-            if plan.has_templates() && prepared.hold.is_none() && !prepared.is_outdated {
+            if prepared.hold.is_some() || prepared.is_outdated {
+                return Some(prepared);
+            }
+
+            // Ask even for a hook without files, because its undone version may have had some.
+            if owned::depends_on_undo(&plan, &prepared) {
+                // Without an answer, keep the files. They are then named as leftovers.
+                let asking = Box::pin(undo::find_in_keys(&renderer.client, &plan, prepared.index));
+                prepared.removals.undone_since = asking.await.unwrap_or_default();
+            }
+
+            if plan.has_templates() {
                 prepared.warnings.extend(writable::list_warnings(&plan));
-                if owned::depends_on_undo(&plan, &prepared) {
-                    // Without an answer, keep the files. They are then named as leftovers.
-                    let asking =
-                        Box::pin(undo::find_in_keys(&renderer.client, &plan, prepared.index));
-                    prepared.removals.undone_since = asking.await.unwrap_or_default();
-                }
 
                 let saving = tokio::task::spawn_blocking(move || {
                     if let Err(error) = Origin::save(&plan, &tree) {

@@ -7,6 +7,7 @@ use super::neighbors::Neighbors;
 use super::{OwnedPath, OwnedPaths, PathState};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::rendering::prepare::Prepared;
+use crate::agent::hook::reconcile::storage::record::RenderRecord;
 
 /// Returns the paths that applying `prepared` removes once its removals are no longer deferred.
 pub(crate) fn list_prunable(plan: &StatePlan, prepared: &Prepared) -> Vec<PathBuf> {
@@ -95,6 +96,9 @@ fn list_existing(state: &Path, is_listed: impl Fn(&Path, &OwnedPath) -> bool) ->
     });
 
     if !paths.is_empty() {
+        let record = RenderRecord::peek(state);
+        paths.retain(|dest, path| !path.is_untouched(dest, &record));
+
         let neighbors = Neighbors::read(state);
         paths.retain(|_, path| !neighbors.have_taken(path) || neighbors.only_surround(path));
     }

@@ -221,6 +221,10 @@ impl OwnedPaths {
         }
 
         let named: BTreeSet<&Path> = wanted.iter().map(|path| path.dest.as_path()).collect();
+        self.paths.retain(|dest, path| {
+            named.contains(dest.as_path()) || !path.is_untouched(dest, record)
+        });
+
         for (dest, path) in &mut self.paths {
             let is_gone = path.state == PathState::Removing && !path.is_at(dest);
             if named.contains(dest.as_path()) || is_gone || path.state == PathState::Spared {
@@ -364,6 +368,18 @@ impl OwnedPath {
     /// Returns whether `dest` exists, and no link has redirected it since it was recorded.
     fn is_at(&self, dest: &Path) -> bool {
         dest.symlink_metadata().is_ok() && resolve(dest) == self.resolved
+    }
+
+    /// Returns whether `dest` existed before the hook named it, and no change to it has been
+    /// committed since, as after a failed `check`.
+    fn is_untouched(&self, dest: &Path, record: &RenderRecord) -> bool {
+        let is_takeover_pending = self.state == PathState::Named && self.incoming.is_some();
+        // Consult the state file too, because a file on a tmpfs is replaced without a copy.
+        let may_be_written = self.created.is_some()
+            || self.displaced.is_some()
+            || record.files.contains_key(dest)
+            || record.working.contains_key(dest);
+        is_takeover_pending && !may_be_written
     }
 }
 

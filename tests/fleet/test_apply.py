@@ -119,6 +119,9 @@ def test_export_refuses_only_what_apply_would_not_restore(site):
     site.ctl("apply", site.file)
     site.put("/single", "1")
     assert "it is a key" in site.ctl(*EXPORT[:-1], "/single", status=4)
+    if site.api == "v2":
+        # A hidden key stays when it leaves the file.
+        site.ctl("rm", f"{PREFIX}/_a")
     assert site.ctl(*EXPORT) == site.file.read_text()
     site.ctl("v3", "put", f"{PREFIX}/folder/", "x")
     assert ("choose with --api" in site.attempt(*EXPORT).stderr) == (site.api == "v2")

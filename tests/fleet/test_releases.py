@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import uuid
 from pathlib import Path
@@ -230,6 +231,11 @@ def test_a_busy_fleet_finishes_its_work_and_repeats_no_command(busy_fleet, open_
     assert commands.read_text() == "w2 web second\nw3 web second\n"
 
 
+def count_halted_hooks(member):
+    """Count only what the hooks report. The notes about rollouts come from the stored records."""
+    return len(re.findall(r"(?<!rollout )\b\w+: (?:rolled back|halted)", member.ctl("host", "list")))
+
+
 def list_halts(rollouts):
     return {rollout["hook"]: rollout["halt"]["host"] for rollout in rollouts if rollout["halt"]}
 
@@ -248,7 +254,7 @@ def test_an_upgrade_during_a_halt_runs_no_command_and_ends_no_halt(programs, pro
     for host in ("w1", "w2"):
         fleet.restart_worker(Host(fleet, host), None).wait_until_served()
         start_on(fleet, host, "hook", "run", "--all", "--dir", "hooks.d")
-    wait_for(lambda: member.ctl("host", "list").count("rolled back") == len(halts), "the hooks report")
+    wait_for(lambda: count_halted_hooks(member) == 2 * len(halts), "the hooks of both hosts report")
 
     # A whole rollout gives the halted hooks of both hosts the time to act.
     assert commands.read_text() == ""
@@ -284,7 +290,7 @@ def test_neither_an_upgrade_nor_prune_removes_a_file_or_runs_a_command(programs,
     for host in ("w1", "w2"):
         fleet.restart_worker(Host(fleet, host), None).wait_until_served()
         start_on(fleet, host, "hook", "run", "--all", "--dir", "hooks.d")
-    wait_for(lambda: member.ctl("host", "list").count("rolled back") == 3, "the hooks report")
+    wait_for(lambda: count_halted_hooks(member) == 6, "the hooks of both hosts report")
 
     # Return to the keys whose files the hosts have.
     latest_ids = {change.get("message"): change["id"] for change in reversed(read_json(member, "/v2/history")["changes"])}

@@ -1,6 +1,7 @@
 """Hooks whose prefix or `services` matches nothing, and the cause of a hook that its undo has removed. Needs root."""
 
 import json
+import re
 
 from fixture.backends import Site
 from fixture.fleet import request
@@ -19,7 +20,9 @@ def test_a_misspelled_service_is_named_and_the_last_instance_stays_up(programs, 
     site.wait_for_blocker(last, "last-instance", "bad")
     wait_for(lambda: "`services` names webapp" in site.attempt("doctor").stdout, "doctor warns", interval=0.5)
     hosts = json.loads(site.attempt("-o", "json", "host", "list").stdout)["hosts"]
-    assert max(json.dumps(host.get("problems")).count("`services` names") for host in hosts) == 1, hosts
+    # A long reason for waiting cuts off the warning in the hook's detail. The whole warning then gets its own entry.
+    whole_warning = re.compile(r'`services` names webapp[^"]*\(known announcers: /services/web/w\d\)')
+    assert max(len(whole_warning.findall(json.dumps(host.get("problems")))) for host in hosts) == 1, hosts
     assert "`services` names webapp" in site.attempt("apply", site.file).stderr
     assert last.read_served() == "first"
 

@@ -6,7 +6,6 @@ import os
 import shutil
 
 from fixture.fleet import write_private
-from fixture.ports import free_ports
 from fixture.processes import kill_tree
 
 from .journal import start_thread
@@ -33,8 +32,9 @@ class SoakHost:
         (self.folder / "hooks.d").mkdir()
         daemon.data = self.folder / "data"
 
-        [port] = free_ports(1)
-        self.manager = Server(port, lambda stream: start_thread(self.handle_control, stream))
+        # Let the kernel choose the port. A child that another thread is starting can briefly hold the probe of `free_ports`.
+        self.manager = Server(0, lambda stream: start_thread(self.handle_control, stream))
+        port = self.manager.listener.getsockname()[1]
         self.environment = os.environ | {
             "ETCDCTL_PEERS": f"unix://{daemon.socket}",
             "ETCDCTL_STATUS_SOCKET": str(daemon.socket),

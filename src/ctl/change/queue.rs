@@ -17,7 +17,7 @@ use crate::ctl::session::Session;
 use crate::fleet::history::{PlannedChange, WantedKeys};
 use crate::fleet::rollout::{ChangeQueue, ChangeQueueQuery, OpenChange, OpenState, QueuedJob};
 
-/// How long a change must be stuck before a job passes it. The restart of a hook service or a
+/// The grace period before a job overtakes a stuck change. The restart of a hook service or a
 /// follower's retry also makes a change look stuck for a moment.
 const STUCK_GRACE: Duration = Duration::from_secs(5);
 

@@ -85,7 +85,7 @@ pub(crate) struct Trial {
 /// The decisions with which the caller carries out the steps.
 #[derive(Debug, Default)]
 pub(crate) struct Terms {
-    /// What the cluster sent when it granted the turn. Empty below cluster version 6.
+    /// The terms on which the cluster granted the turn. Empty below cluster version 6.
     pub(crate) granted: TurnTerms,
     /// The digest of the key values that last succeeded on all hosts of the rollout.
     pub(crate) proven: Option<String>,
@@ -122,7 +122,7 @@ pub(crate) enum RenewalError {
     NoSubstitute(String),
 }
 
-/// What earlier trials in this run of the hook have shown.
+/// The results of the earlier trials since the hook started.
 #[derive(Debug, Default)]
 pub(super) struct TrialHistory {
     /// The fault of the last change that failed.

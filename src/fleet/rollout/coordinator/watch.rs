@@ -18,7 +18,7 @@ use crate::fleet::rollout::{Cause, Group};
 /// one outage.
 const LOSS_LIMIT: Duration = Duration::from_secs(30);
 
-/// How long hosts without the change must share a loss before its [`LOSS_LIMIT`] starts again.
+/// The minimum duration of an outage on unchanged hosts that resets the [`LOSS_LIMIT`] timer.
 /// Otherwise, crash loops that coincide for a moment in each round would block the rollout forever.
 const SHARED_LOSS_MIN: Duration = Duration::from_secs(1);
 

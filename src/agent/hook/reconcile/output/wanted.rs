@@ -22,7 +22,7 @@ pub(crate) struct Rendered {
     pub(crate) owner: Owner,
 }
 
-/// What is at a path.
+/// The file type and content of a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Content {
     File(Bytes),

@@ -9,7 +9,7 @@ use crate::agent::hook::reconcile::storage::good::FileSet;
 use crate::agent::hook::status;
 use crate::agent::rollout::deployer::{Step, Trial, TrialKind};
 
-/// What one step leaves for the later ones. Dropping it discards the files that are not yet in place.
+/// The intermediate results of the steps. Dropping it discards the files that are not yet in place.
 #[derive(Default)]
 struct Work {
     activation: Option<Box<Activation>>,

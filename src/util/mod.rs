@@ -5,6 +5,7 @@ pub(crate) mod digest;
 pub(crate) mod duration;
 pub(crate) mod environment_file;
 pub(crate) mod escape;
+pub(crate) mod file_lock;
 pub(crate) mod lossy;
 pub(crate) mod nearest;
 pub(crate) mod plural;

@@ -5,12 +5,14 @@ use std::fs::{self, File, Metadata, TryLockError};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-/// Locks a file, and creates it if necessary. The lock lasts until the returned file is closed.
+use crate::util::file_lock::FileLock;
+
+/// Locks a file, and creates it if necessary. The lock lasts until the returned guard is dropped.
 ///
 /// # Errors
 ///
 /// [`TryLockError::WouldBlock`] if another process has the lock, and otherwise the system's error.
-pub(super) fn lock(path: &Path) -> Result<File, TryLockError> {
+pub(super) fn lock(path: &Path) -> Result<FileLock, TryLockError> {
     let mut has_replaced = false;
 
     loop {
@@ -33,7 +35,7 @@ pub(super) fn lock(path: &Path) -> Result<File, TryLockError> {
             continue;
         }
         if !must_replace {
-            return locked.map(|()| file);
+            return locked.map(|()| FileLock::new(file));
         }
 
         // Remove the file, because `chmod` does not affect descriptors that are already open.
@@ -71,6 +73,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_descriptor_that_a_child_has_inherited_does_not_keep_the_lock() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("lock");
+        let held = lock(&path).expect("the lock");
+        let _inherited = held.file().try_clone().expect("a duplicate");
+        assert!(matches!(lock(&path), Err(TryLockError::WouldBlock)));
+
+        drop(held);
+        assert!(lock(&path).is_ok());
+    }
+
+    #[test]
     fn the_lock_of_an_earlier_release_is_respected() {
         let earlier = tempfile::NamedTempFile::new().expect("a file");
         let path = earlier.path();
@@ -82,7 +96,10 @@ mod tests {
 
         earlier.as_file().unlock().expect("a release");
         let held = lock(path).expect("the lock");
-        assert_eq!(held.metadata().expect("a mode").mode() & 0o777, 0o600);
+        assert_eq!(
+            held.file().metadata().expect("a mode").mode() & 0o777,
+            0o600
+        );
         assert!(matches!(lock(path), Err(TryLockError::WouldBlock)));
         assert!(
             reader.try_lock().is_ok(),

@@ -1,10 +1,11 @@
 //! The lock on a data directory, held by the process that uses it.
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{OpenOptions, TryLockError};
 use std::io::{Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
+use crate::util::file_lock::FileLock;
 use crate::wal::error::StorageError;
 
 /// The lock file's name.
@@ -17,7 +18,7 @@ pub(crate) const LOCK_FILE: &str = "lock";
 /// - [`StorageError::InUse`]: another process holds the lock.
 /// - [`StorageError::NotOurs`]: the lock file belongs to another user.
 /// - [`StorageError::Io`]: the disk failed.
-pub(crate) fn lock(path: &Path) -> Result<File, StorageError> {
+pub(crate) fn lock(path: &Path) -> Result<FileLock, StorageError> {
     let name = path.join(LOCK_FILE);
     let fail = |error| StorageError::system(path, &name, "open", error);
     let mut file = OpenOptions::new()
@@ -48,5 +49,5 @@ pub(crate) fn lock(path: &Path) -> Result<File, StorageError> {
     file.write_all(text.as_bytes())
         .and_then(|()| file.set_len(text.len() as u64))
         .map_err(|error| StorageError::system(path, &name, "write", error))?;
-    Ok(file)
+    Ok(FileLock::new(file))
 }

@@ -42,6 +42,7 @@ use super::log::{LogOptions, Wal};
 use super::snapshot;
 use crate::cluster::secret::Secret;
 use crate::cluster::{AdmissionChain, ClusterId, MemberId, PublicKey};
+use crate::util::file_lock::FileLock;
 use access::check_access;
 use lock::lock;
 use notes::NOTE_FILES;
@@ -71,7 +72,7 @@ pub struct DataDir {
     /// The identity that takes the place of a damaged member.
     pub(super) successor: Option<Successor>,
     /// Released when dropped.
-    _lock: File,
+    _lock: FileLock,
 }
 
 /// The files that [`DataDir::destroy`] deleted. `Display` is a summary for a log line.
@@ -134,7 +135,7 @@ impl DataDir {
     }
 
     /// Checks that an existing directory is ours, and locks it until the returned file is closed.
-    pub(crate) fn lock(path: &Path) -> Result<File, StorageError> {
+    pub(crate) fn lock(path: &Path) -> Result<FileLock, StorageError> {
         foreign::check(path, &list(path)?)?;
         check_access(path)?;
         lock(path)

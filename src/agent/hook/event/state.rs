@@ -20,6 +20,7 @@ use super::ledger::{KeyUpdate, KnownKeys, Ledger, Version};
 use crate::agent::hook::lock_file;
 use crate::agent::hook::subject::{Api, Subject};
 use crate::host::atomic_file;
+use crate::util::file_lock::FileLock;
 
 /// The format identifiers in the state file's header, for v2 and v3 watches.
 const FORMAT_V2: &str = "etcdctl exec-watch 1";
@@ -81,7 +82,7 @@ pub(crate) struct EventStateFile {
 
 /// An exclusive lock on a state file, released on drop.
 pub(crate) struct Lock {
-    _file: File,
+    _file: FileLock,
 }
 
 impl Lock {

@@ -2,7 +2,6 @@
 //! the templates. The `guard` module then installs the rendered files and runs the hook's command.
 
 use std::cell::{Cell, OnceCell};
-use std::fs::File;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -41,6 +40,7 @@ use crate::client::Client;
 use crate::fleet::report::FollowerFacts;
 use crate::fleet::rollout::{HookProgress, KeyScope};
 use crate::template::sandbox;
+use crate::util::file_lock::FileLock;
 use crate::util::tick::aligned_interval;
 
 /// The interval at which files are polled for changes by other programs.
@@ -58,7 +58,7 @@ struct Run {
     /// The last update that this hook has processed from `feed`, which watches the hook's keys.
     seen: FeedState,
     /// The locks on the hook's output files. Unset until all of them are acquired.
-    claims: Rc<OnceCell<Vec<File>>>,
+    claims: Rc<OnceCell<Vec<FileLock>>>,
     /// The content of the state file when the hook started.
     record: RenderRecord,
     /// The metadata of the hook's files at the last check, used to detect edits by other programs.

@@ -8,7 +8,7 @@
 //! be restarting the unit that called `hook write`.
 
 use std::fmt::Display;
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, TryLockError};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,6 +38,7 @@ use crate::agent::hook::{PrintLine, lock_file, status};
 use crate::agent::rollout::Progress;
 use crate::client::Client;
 use crate::fleet::rollout::{Gap, ListedRollout, Phase, View};
+use crate::util::file_lock::FileLock;
 
 /// The pause between two attempts to write the files.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -128,11 +129,11 @@ pub(crate) async fn write_once(
 }
 
 /// Waits until no `etcdctl hook write` is working on this hook, and locks out new ones until the
-/// returned file is closed.
+/// returned guard is dropped.
 ///
 /// The hook service calls this at startup. It would otherwise fail if it found the hook's state
 /// file locked by `hook write`.
-pub(crate) async fn lock_gate(plan: &StatePlan) -> Result<File, StateError> {
+pub(crate) async fn lock_gate(plan: &StatePlan) -> Result<FileLock, StateError> {
     let path = plan.state.with_file_name(format!(".{}.gate", plan.name));
     loop {
         match lock_file::lock(&path) {

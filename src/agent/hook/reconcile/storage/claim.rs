@@ -1,7 +1,7 @@
 //! Prevents two hooks from writing the same output file, by means of lock files. The lock files are
 //! in the state directory that the hooks share, so they also exclude hooks in other processes.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -12,6 +12,7 @@ use crate::agent::hook::lock_file;
 use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::hook::reconcile::output::directory::resolve;
 use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::util::file_lock::FileLock;
 
 /// The destinations of all hooks of this process, including those that hold no locks yet.
 static DECLARED: Mutex<Vec<Declared>> = Mutex::new(Vec::new());
@@ -74,9 +75,9 @@ pub(crate) fn check_tree_path(plan: &StatePlan, dest: &Path) -> Result<(), Claim
     Ok(())
 }
 
-/// Takes an exclusive lock for each output file. If one lock fails, none is kept. Closing the
-/// returned files releases the locks.
-pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<File>, ClaimError> {
+/// Takes an exclusive lock for each output file. If one lock fails, none is kept. Dropping the
+/// returned guards releases the locks.
+pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<FileLock>, ClaimError> {
     let claims = plan.resolved_dests().into_iter().map(|dest| {
         let path = to_path(plan, &dest);
         match lock(&path, &plan.name) {
@@ -131,12 +132,13 @@ fn to_path(plan: &StatePlan, dest: &Path) -> PathBuf {
     plan.state.with_file_name(format!(".{name}.claim"))
 }
 
-fn lock(path: &Path, hook: &str) -> Result<File, TryLockError> {
-    let mut file = lock_file::lock(path)?;
+fn lock(path: &Path, hook: &str) -> Result<FileLock, TryLockError> {
+    let held = lock_file::lock(path)?;
+    let mut file = held.file();
     // Write the hook's name into the lock file, so that other hooks can tell who holds the lock.
     // Ignore an error, because locking does not depend on the name.
     let _ = file
         .set_len(0)
         .and_then(|()| file.write_all(hook.as_bytes()));
-    Ok(file)
+    Ok(held)
 }

@@ -18,7 +18,6 @@ mod trials;
 mod turn;
 
 use std::cell::{Cell, OnceCell};
-use std::fs::File;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -38,6 +37,7 @@ use crate::agent::hook::status::{self, HookStatus};
 use crate::agent::rollout::deployer::{Comparison, Deployer, Task};
 use crate::agent::rollout::{Progress, Status};
 use crate::fleet::rollout::View;
+use crate::util::file_lock::FileLock;
 
 /// The pause between two attempts to save the last good files.
 const SAVE_PAUSE: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ pub(crate) struct Guard {
     /// Tells the hook service whether a rollback must finish before the hook is replaced.
     is_rolling_back: Rc<Cell<bool>>,
     notify: Rc<Notify>,
-    claims: Rc<OnceCell<Vec<File>>>,
+    claims: Rc<OnceCell<Vec<FileLock>>>,
     /// The metadata of the output files as the hook's last change left them. It is used to tell the
     /// hook's own writes from another program's edits. `None` while the hook is applying a change.
     pub(crate) own_writes: watch::Sender<Option<Signature>>,
@@ -91,7 +91,7 @@ impl Guard {
     pub(crate) fn new(
         mut attempt: Attempt,
         notify: Rc<Notify>,
-        claims: Rc<OnceCell<Vec<File>>>,
+        claims: Rc<OnceCell<Vec<FileLock>>>,
         registration: Option<Registration>,
         targets: watch::Receiver<Option<Prepared>>,
         probe: watch::Sender<u64>,

@@ -261,7 +261,11 @@ fn observe_instance(
         instance.health = health;
     }
 
-    let is_failing = matches!(instance.health, Health::Suspect | Health::Failed);
+    // An announcer that has lost the cluster, as in an election, shows no new failure of its service.
+    let is_only_cut_off =
+        announcer == Some(AnnouncerState::Disconnected) && before.failing_since.is_none();
+    let is_failing =
+        matches!(instance.health, Health::Suspect | Health::Failed) && !is_only_cut_off;
     instance.failing_since =
         is_failing.then(|| before.failing_since.unwrap_or(evidence.observed.unix_time));
     instance.failing_follower = (evidence.observed.find_failing_follower)(key);

@@ -97,6 +97,22 @@ fn a_primary_that_moves_is_not_redundant() {
 }
 
 #[test]
+fn a_peer_that_has_only_lost_the_cluster_does_not_excuse_a_failed_turn() {
+    for (peer, is_halted) in [(Suspect, false), (Disconnected, true)] {
+        let mut site = backends("a b");
+        assert_eq!(site.ask("a", 2), "ok");
+
+        // The key outlives a short outage of the cluster, such as an election.
+        site.report("b", peer);
+        site.announce("b", "web");
+        site.wait(1);
+
+        site.report_failure("a", 2, Phase::RollingBack);
+        assert_eq!(site.is_halted(), is_halted, "{peer:?}");
+    }
+}
+
+#[test]
 fn a_host_that_is_down_goes_first_and_its_failure_halts_nothing() {
     let mut site = backends("a b c");
     site.report("b", Down);

@@ -380,6 +380,15 @@ fn valid_value(form: Form) -> BoxedStrategy<String> {
     }
 }
 
+#[test]
+fn a_printed_value_keeps_its_line_breaks() {
+    for value in ["/a\n;", "/a\nETCD_NAME=b\n\"\\c"] {
+        let merged = merge(&[&format!("-data-dir={value}")], &[], "").expect("readable");
+        let page = print::print(&merged, &merged.validate(Some("host")).expect("valid"));
+        assert_eq!(config(&[], &[], &page).data_dir.to_str(), Some(value));
+    }
+}
+
 proptest! {
     #[test]
     fn the_printed_configuration_is_equivalent(

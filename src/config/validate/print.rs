@@ -72,7 +72,7 @@ pub(crate) fn print(merged: &Merged, config: &MemberConfig) -> String {
 
 fn format_line(option: &OptionSpec, key: &str, merged: &Merged, config: &MemberConfig) -> String {
     let derived =
-        |value: String, from: &str| format!("{key} = {}  # {from}\n", Value::String(value));
+        |value: String, from: &str| format!("{key} = {}  # {from}\n", format_text(&value));
     match merged.find(option.id) {
         Some((source, text)) => {
             let from = match source {
@@ -114,20 +114,32 @@ fn format_value(kind: Kind, text: &str) -> String {
         Kind::Number => match (values::parse_count(text), text.parse::<f64>()) {
             (Ok(number), _) => number.to_string(),
             (Err(_), Ok(number)) => number.to_string(),
-            (Err(_), Err(_)) => Value::String(String::from(text)).to_string(),
+            (Err(_), Err(_)) => format_text(text),
         },
         Kind::List => {
             let items = text
                 .split(',')
                 .map(str::trim)
                 .filter(|item| !item.is_empty());
-            Value::Array(
-                items
-                    .map(|item| Value::String(String::from(item)))
-                    .collect(),
-            )
-            .to_string()
+            format!("[{}]", Vec::from_iter(items.map(format_text)).join(", "))
         }
-        Kind::Text => Value::String(String::from(text)).to_string(),
+        Kind::Text => format_text(text),
     }
+}
+
+/// Formats a TOML string on one line, because the file's reader may take a further line for a comment or a variable.
+fn format_text(text: &str) -> String {
+    if !text.contains('\n') {
+        return Value::String(String::from(text)).to_string();
+    }
+
+    let mut escaped = String::new();
+    for character in text.chars() {
+        if character.is_control() || matches!(character, '"' | '\\') {
+            let _ = write!(escaped, "\\u{:04X}", u32::from(character));
+        } else {
+            escaped.push(character);
+        }
+    }
+    format!("\"{escaped}\"")
 }

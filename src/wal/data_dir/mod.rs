@@ -134,7 +134,7 @@ impl DataDir {
         Ok(directory)
     }
 
-    /// Checks that an existing directory is ours, and locks it until the returned file is closed.
+    /// Checks that an existing directory is ours, and locks it until the returned guard is dropped.
     pub(crate) fn lock(path: &Path) -> Result<FileLock, StorageError> {
         foreign::check(path, &list(path)?)?;
         check_access(path)?;

@@ -1,0 +1,4 @@
+prepare: apt-get update && apt-get install -y python3
+restart: shop
+port: 8000
+health: /index.html

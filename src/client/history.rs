@@ -150,7 +150,7 @@ impl Client {
     }
 
     /// Sends a read, or a change with an idempotency key, until a member decides it.
-    async fn send_repeatedly(&self, request: Request) -> Result<Answer, RecordError> {
+    pub(super) async fn send_repeatedly(&self, request: Request) -> Result<Answer, RecordError> {
         let end = Instant::now() + self.timeout.unwrap_or(RETRY_FOR);
         let mut result = Box::pin(self.send(&request)).await;
         loop {

@@ -4,6 +4,7 @@
 //! otherwise. No other intermediary makes that check, so none is accepted.
 
 use hyper::header::SERVER;
+use serde::de::DeserializeOwned;
 
 use super::response::Response;
 use super::sync::lock;
@@ -40,7 +41,15 @@ impl Client {
         &self,
         prefixes: &HookPrefixes,
     ) -> Result<HookKeys, HookKeysError> {
-        let request = Request::page(&format!("{HOOK_KEYS_PATH}?{}", prefixes.encode()));
+        self.fetch_verified(&prefixes.encode()).await
+    }
+
+    /// Sends a query for hooks to the first verified endpoint that responds to it.
+    pub(super) async fn fetch_verified<T: DeserializeOwned>(
+        &self,
+        query: &str,
+    ) -> Result<T, HookKeysError> {
+        let request = Request::page(&format!("{HOOK_KEYS_PATH}?{query}"));
         self.replace_expired_certificate();
 
         let mut errors = Vec::new();
@@ -92,11 +101,11 @@ impl Client {
         }
     }
 
-    async fn fetch_hook_keys_at(
+    async fn fetch_hook_keys_at<T: DeserializeOwned>(
         &self,
         endpoint: &Address,
         request: &Request,
-    ) -> Result<HookKeys, HookKeysError> {
+    ) -> Result<T, HookKeysError> {
         self.observe(endpoint, request);
         let sent = self.follow_redirects(endpoint, request).await;
         let (responder, response) = sent.map_err(|failure| {
@@ -137,7 +146,7 @@ fn is_from_checking_server(response: &Response) -> bool {
     numbers.ge(FIRST_CHECKING_RELEASE)
 }
 
-fn parse(answer: &Answer) -> Result<HookKeys, HookKeysError> {
+fn parse<T: DeserializeOwned>(answer: &Answer) -> Result<T, HookKeysError> {
     if !answer.is_success()
         && let Ok(RefusedChange { message, refusal }) = serde_json::from_slice(&answer.body)
     {

@@ -28,6 +28,7 @@ pub(crate) mod renewal;
 pub(crate) mod report;
 mod request;
 mod response;
+mod site;
 mod sync;
 pub(crate) mod v3;
 pub mod watch;

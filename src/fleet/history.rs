@@ -124,6 +124,9 @@ pub(crate) struct ApplyRequest {
     /// It is sent in the URL, because members of release 0.4.0 refuse unknown fields in the body.
     #[serde(skip)]
     pub(crate) after: Option<u64>,
+    /// The host that tries the change before the other healthy hosts. Needs cluster version 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) first: Option<String>,
 }
 
 impl KeyDiff {

@@ -27,6 +27,24 @@ pub(crate) struct HookSource {
     pub(crate) rejected: Vec<RejectedHook>,
     /// The [`HOOK_SCHEMA`] of the hook service. It is 0 before release 0.5.0.
     pub(crate) schema: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) site: Option<SiteSource>,
+}
+
+/// A host's report on loading the hooks of its site. [`HookSource::rejected`] also lists the
+/// rejected hooks of the site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct SiteSource {
+    pub(crate) name: String,
+    /// The v2 index up to which the host has loaded the site's assignments and hooks.
+    pub(crate) index: u64,
+    /// The reason why the host cannot load further changes of the site.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) fault: Option<String>,
+    /// The diff of the files that the host last refused to overwrite. It may contain secrets.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) refused_diff: Option<String>,
 }
 
 /// A key whose current value is a hook definition that a host refuses to run.

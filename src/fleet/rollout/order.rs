@@ -20,6 +20,10 @@ pub(crate) struct HookOrder {
     /// The `after` of the previous version, while the files of that version are still in place.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) was_after: Vec<String>,
+    /// The prefixes of the instances that a site's hook lists with `backends()`, in its present or
+    /// its passed version.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) backends: Vec<String>,
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) prunes: bool,
     /// Whether the hook was removed, and is only reported until its retirement ends.

@@ -116,6 +116,9 @@ pub(crate) struct HookResult {
     pub(crate) phase: Option<Phase>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) reason: Option<String>,
+    /// Whether the change has altered the host. Known only for a site's hook that has applied it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) changed: Option<bool>,
 }
 
 /// A query for the progress of hooks. It selects the hooks that `change` affects or, if `change` is

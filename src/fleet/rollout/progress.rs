@@ -44,6 +44,10 @@ pub(crate) struct HookProgress {
     pub(crate) is_edited: bool,
     #[serde(skip_serializing_if = "HookOrder::is_default")]
     pub(crate) order: HookOrder,
+    /// The store index of the last keys for which a site's hook wrote a path, or ran `prepare` or
+    /// its command. It is 0 if the hook has never done so, and `None` if that is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) acted_at: Option<u64>,
 }
 
 /// A hook's consecutive failed attempts to apply its keys.

@@ -1,0 +1,99 @@
+//! The assignments of a site, and the responses about it. [`layout`] has the names of its keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Not;
+
+use serde::{Deserialize, Serialize};
+
+use super::history::ByteString;
+use super::hook_keys::HookKeys;
+pub(crate) use super::site_layout as layout;
+
+/// The path below which `NAME` serves a [`SiteStatus`], and `NAME/keys` a [`StoredSite`].
+pub(crate) const SITES_PATH: &str = "/v2/fleet/sites/";
+
+/// The endpoint that shows root the files that a host has refused to overwrite.
+pub(crate) const REFUSED_DIFF_PATH: &str = "/v2/fleet/refused-diff";
+
+/// The document that says which hosts run which services.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Assignments {
+    pub(crate) format: u32,
+    /// The assignments by target: a host's name, or `@ROLE` for the unnamed hosts of that role.
+    pub(crate) targets: BTreeMap<String, Assignment>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Assignment {
+    /// The ID of the enrolled key that a worker's rights are bound to, as 64 hex digits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<String>,
+    /// Whether the host is a member or a standby, which has no enrolled key and needs no rights.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) member: bool,
+    pub(crate) services: BTreeSet<String>,
+}
+
+/// The hooks of one host in a site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct SiteHooks {
+    pub(crate) target: Option<String>,
+    /// Whether an apply or an undo has made this list. If not, a missing hook must not be retired.
+    pub(crate) is_deliberate: bool,
+    pub(crate) hooks: HookKeys,
+}
+
+/// The members and the hosts of a cluster, as a site's plan needs them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct SiteStatus {
+    /// The client URL of each member.
+    pub(crate) members: BTreeMap<String, String>,
+    pub(crate) hosts: BTreeMap<String, SiteHost>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(crate) struct SiteHost {
+    pub(crate) address: Option<String>,
+    /// The ID of a worker's enrolled key. `None` for a member or a standby.
+    pub(crate) key: Option<String>,
+    pub(crate) role: Option<String>,
+    pub(crate) has_opted_in: bool,
+    pub(crate) is_silent: bool,
+    pub(crate) is_drained: bool,
+    /// The services whose stored keys the host has applied.
+    pub(crate) in_force: BTreeSet<String>,
+    /// The names of the host's hooks that do not come from the site.
+    pub(crate) other_hooks: BTreeSet<String>,
+}
+
+/// The keys of a site at one index.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct StoredSite {
+    pub(crate) keys: BTreeMap<String, ByteString>,
+    /// The values of the site's announcements, by key.
+    pub(crate) instances: BTreeMap<String, String>,
+    /// Whether the caller may read the secrets. If not, `keys` lacks them.
+    pub(crate) reads_secrets: bool,
+    pub(crate) index: u64,
+}
+
+impl Assignments {
+    pub(crate) const FORMAT: u32 = 1;
+
+    /// Parses a stored document. Returns `None` if it is invalid or has another format.
+    pub(crate) fn parse(json: &[u8]) -> Option<Self> {
+        let parsed: Self = serde_json::from_slice(json).ok()?;
+        let mut services = parsed.targets.values().flat_map(|target| &target.services);
+        let has_valid_names = services.all(|service| layout::is_valid_name(service));
+
+        if parsed.format != Self::FORMAT || !has_valid_names {
+            return None;
+        }
+        Some(parsed)
+    }
+}

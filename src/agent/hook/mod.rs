@@ -15,6 +15,7 @@
 //! - `schema` parses hook definitions.
 //! - `set` loads them from files.
 //! - `source` loads them from keys.
+//! - `site` has what the plan of a site shares with the hosts.
 //!
 //! Reading keys:
 //!
@@ -53,6 +54,7 @@ mod schema;
 mod service;
 mod set;
 mod shutdown;
+pub(crate) mod site;
 mod source;
 pub(crate) mod status;
 mod tail;

@@ -67,3 +67,4 @@ pub(crate) use schedule::Wait;
 pub(crate) use storage::claim::ClaimError;
 pub(crate) use storage::record::request_retry;
 pub(super) use undo::{fetch_last_change, find_undone_since};
+pub(crate) use versions::predict_steps;

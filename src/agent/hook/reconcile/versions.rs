@@ -7,6 +7,7 @@
 //! succeeded there. Meanwhile, the host stays in the old definition's rollout, and a rollback runs
 //! the old commands.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::keys::state::read_part;
@@ -16,12 +17,21 @@ use super::storage::record::RenderRecord;
 use crate::agent::hook::coverage::Coverage;
 use crate::agent::hook::schema::file::Hook;
 use crate::agent::hook::schema::path_item::PathItem;
+use crate::agent::hook::schema::site::is_announcer_path;
 use crate::agent::hook::schema::template::Template;
 use crate::agent::hook::subject::Subject;
 use crate::agent::hook::v3::Warnings;
 use crate::agent::rollout::evidence::UntriedSteps;
 use crate::client::Client;
 use crate::fleet::rollout::order::HookOrder;
+
+/// The commands that a host runs for a change of a site's hook.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Steps {
+    pub(crate) prepare: bool,
+    pub(crate) check: bool,
+    pub(crate) command: bool,
+}
 
 impl StatePlan {
     /// Returns the keys to watch. If the hook is defined in a key, that key is included, unless
@@ -104,7 +114,10 @@ impl StatePlan {
     /// Inherits `rollout` and `on-failure: rollback` from the hook's previous version. An edit that
     /// removes those settings is thus still applied in turns, and rolled back if it fails.
     pub(in crate::agent::hook) fn succeed(&mut self, previous: Self) {
-        if let Some(limit) = previous.at_once {
+        // A site's hook has other hosts than the hand-written one, so they share no rollout.
+        if let Some(limit) = previous.at_once
+            && previous.hook.site_name() == self.hook.site_name()
+        {
             self.at_once = Some(
                 self.at_once
                     .map_or(limit, |configured| configured.min(limit)),
@@ -197,6 +210,10 @@ impl StatePlan {
         }
 
         match record.hook.as_ref().map(|passed| passed.parse()) {
+            // A plan cannot know how long the steps took here, so a time limit restarts nothing.
+            Some(Ok(passed)) if passed.site.is_some() || self.hook.site.is_some() => {
+                compare_in_site(&passed, &self.hook)
+            }
             Some(Ok(passed)) => {
                 let limit_test = record.evidence.find_limit_test(&self.to_definition());
                 compare(&passed, &self.hook).max(limit_test)
@@ -210,6 +227,39 @@ impl StatePlan {
             None => UntriedSteps::None,
         }
     }
+}
+
+/// Returns the commands that a host runs to go from `old` to `new`, which is a site's hook.
+pub(crate) fn predict_steps(old: Option<&Hook>, new: &Hook, changed_paths: &[PathBuf]) -> Steps {
+    let prepare = new.prepare.is_some() && old.is_none_or(|old| old.prepare != new.prepare);
+    let untried = old.map_or(UntriedSteps::Checks, |old| compare_in_site(old, new));
+
+    let changes_service = prepare
+        || untried == UntriedSteps::Command
+        || changed_paths.iter().any(|path| !is_announcer_path(path));
+    let takes_turn = prepare || untried != UntriedSteps::None || !changed_paths.is_empty();
+    Steps {
+        prepare,
+        check: takes_turn && new.files.check.is_some(),
+        command: changes_service && !new.words.is_empty(),
+    }
+}
+
+/// Compares two versions of which at least one belongs to a site.
+fn compare_in_site(old: &Hook, new: &Hook) -> UntriedSteps {
+    // An adoption rewrites every setting, so only the files show whether the service changes.
+    if old.site_name() != new.site_name() {
+        return UntriedSteps::Checks;
+    }
+
+    let has_other_default_mode = new.list_dests().any(|dest| {
+        let modes = old.find_default_mode(dest).zip(new.find_default_mode(dest));
+        modes.is_some_and(|(before, after)| before != after)
+    });
+    if has_other_default_mode {
+        return UntriedSteps::Command;
+    }
+    compare(old, new)
 }
 
 fn compare(old: &Hook, new: &Hook) -> UntriedSteps {

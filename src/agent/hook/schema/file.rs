@@ -11,6 +11,7 @@ use super::keys::HookKind::{self, Any, Events, State};
 use super::keys::{HOOK_KEYS, names};
 use super::path_item::{self, PathItem};
 use super::settings::{self, FileSettings};
+use super::site::SiteSettings;
 use super::template::{self, Template, TemplateText};
 use super::turn::{self, TurnSettings};
 use crate::agent::hook::reconcile::Wait;
@@ -76,6 +77,8 @@ pub struct Hook {
     pub(crate) warnings: Vec<&'static str>,
     pub(crate) turn: TurnSettings,
     pub(crate) files: FileSettings,
+    /// The settings of a hook that was generated for a site.
+    pub(crate) site: Option<SiteSettings>,
     /// The key that stores this hook's definition; `None` for a hook from a local file.
     pub(crate) source: Option<KeySource>,
     /// Whether the host has lost read access to the `source` key. The hook then keeps running, but
@@ -89,6 +92,9 @@ pub(crate) struct KeySource {
     pub(crate) api: Api,
     pub(crate) key: String,
     pub(crate) text: String,
+    /// The host or `@ROLE` whose entry in `targets` applies. Only the hook of a site has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) target: Option<String>,
 }
 
 impl Hook {
@@ -109,6 +115,22 @@ impl Hook {
             .iter()
             .map(|template| template.dest.as_path());
         templates.chain(self.paths.iter().map(|item| item.dest.as_path()))
+    }
+
+    pub(crate) fn site_name(&self) -> Option<&str> {
+        self.site.as_ref().map(|site| site.name.as_str())
+    }
+
+    /// Returns the services of the site whose instances the templates list.
+    pub(crate) fn backends(&self) -> &[String] {
+        match &self.site {
+            Some(site) => &site.backends,
+            None => &[],
+        }
+    }
+
+    pub(crate) fn find_default_mode(&self, dest: &Path) -> Option<u32> {
+        self.site.as_ref()?.default_modes.get(dest).copied()
     }
 
     pub(crate) fn wants_absent(&self, dest: &Path) -> bool {
@@ -438,6 +460,7 @@ impl Fields<'_> {
             warnings: find_warnings(self.mapping),
             turn: self.read_turn(),
             files: self.read_file_settings(&subjects),
+            site: None,
             source: None,
             is_detached: false,
         }

@@ -53,6 +53,8 @@ impl Hook {
             warnings,
             turn,
             files,
+            // A local hook belongs to no site.
+            site: _,
             source: _,
             is_detached: _,
         } = self;

@@ -1,8 +1,10 @@
 //! Parses a hook definition that is stored in a cluster key instead of a local file. This module
 //! does no I/O.
 
+use super::field::Expected;
 use super::file::{Hook, KeySource, Problem, ProblemKind, from_node_in, read_mapping};
 use super::path_item::list_template_nodes;
+use super::site;
 use crate::api::Api;
 use crate::fleet::hook_keys::{SOURCE_NAME, to_hook_name};
 use crate::template::quote::is_name;
@@ -33,6 +35,15 @@ pub(crate) enum KeyHookError {
 }
 
 pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, KeyHookError> {
+    parse_for_target(api, key, value, None)
+}
+
+fn parse_for_target(
+    api: Api,
+    key: &str,
+    value: &[u8],
+    target: Option<&str>,
+) -> Result<Hook, KeyHookError> {
     let name = to_hook_name(key);
     if name == SOURCE_NAME {
         return Err(KeyHookError::ReservedName);
@@ -42,7 +53,11 @@ pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, 
     }
 
     let text = str::from_utf8(value).map_err(|_| KeyHookError::NotText)?;
-    let mapping = read_mapping(text).map_err(KeyHookError::Content)?;
+    let mut mapping = read_mapping(text).map_err(KeyHookError::Content)?;
+    let settings = match api {
+        Api::V2 => site::extract(&mut mapping, key, target).map_err(to_site_error)?,
+        Api::V3 => None,
+    };
     let mut hook = from_node_in(&mapping, api).map_err(KeyHookError::Content)?;
 
     // Require the hook to watch the keyspace that stores its definition. Otherwise, the definition and the watched keys
@@ -63,17 +78,35 @@ pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, 
     }
 
     hook.files.is_strict |= mapping.get("strict").is_none();
+    hook.site = settings;
     hook.source = Some(KeySource {
         api,
         key: key.to_owned(),
         text: text.to_owned(),
+        target: target.map(String::from),
     });
     Ok(hook)
 }
 
+fn to_site_error(error: Expected) -> KeyHookError {
+    KeyHookError::Content(vec![Problem {
+        line: Some(error.line),
+        kind: ProblemKind::Value {
+            key: error.below.unwrap_or_else(|| String::from("site")),
+            expected: error.what,
+            found: error.found,
+        },
+    }])
+}
+
 impl KeySource {
     pub(crate) fn parse(&self) -> Result<Hook, KeyHookError> {
-        parse_key_hook(self.api, &self.key, self.text.as_bytes())
+        parse_for_target(
+            self.api,
+            &self.key,
+            self.text.as_bytes(),
+            self.target.as_deref(),
+        )
     }
 
     /// Returns the key that stores the definition, for display. A v3 key gets the prefix `v3:`.

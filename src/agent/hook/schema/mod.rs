@@ -10,6 +10,7 @@ pub(super) mod keys;
 pub(super) mod opt_in;
 pub(super) mod path_item;
 pub(super) mod settings;
+pub(super) mod site;
 pub(super) mod stored;
 pub(super) mod template;
 pub(super) mod turn;

@@ -1,0 +1,75 @@
+"""A site takes over files and hand-written hooks without a restart. Needs root."""
+
+import json
+import shutil
+
+import pytest
+from fixture.fleet import write_private
+from fixture.processes import wait_for
+from fixture.sites import FAILED, UNIT, SiteFleet, read_tree, to_step
+
+GROUPS = {"web": {"hosts": ["w1"], "services": ["web"]}}
+
+
+@pytest.fixture
+def site(programs, processes):
+    site = SiteFleet(programs, processes)
+    site.start_site(["w1"])
+    return site
+
+
+def test_a_running_service_is_adopted_only_with_equal_files_and_outlasts_the_site(site):
+    host = site.hosts["w1"]
+    (host.root / "etc/systemd/system/web.service").write_text(UNIT)
+    write_private(host.root / "srv/web.conf", "edited by hand\n")
+    host.run("systemctl", "start", "web")
+    assert host.take_steps() == ["web restart"]
+
+    site.write_groups(GROUPS)
+    site.write_service("web", {"/srv/web.conf": "from git\n"}, restart="web")
+    printed = site.ctl("apply", ".", status=FAILED)
+    assert "/srv/web.conf" in printed and "edited by hand" not in printed
+    wait_for(lambda: "edited by hand" in site.attempt("site", "diff", "w1").stdout, "the diff is shown", interval=0.5)
+
+    site.write("services/web/files/srv/web.conf", "edited by hand\n")
+    assert site.apply() == {"w1": "unchanged"}
+
+    site.write_groups({"web": {"hosts": ["w1"]}})
+    shutil.rmtree(site.path / "services/web")
+    site.apply()
+    assert read_tree(host.root, "srv/*") == {"/srv/web.conf": (b"edited by hand\n", 0o600)}
+    assert host.take_steps() == []
+
+
+def test_a_service_replaces_the_hook_of_its_name(site):
+    host = site.hosts["w1"]
+    for prefix in "/hooks/*", "/config/*":
+        site.member.ctl("role", "grant", "production.host", "--path", prefix, "--read")
+    write_private(host.root / "etc/etcd/hooks.d/hooks-from", "site: production\nprefixes: [/hooks/old]\n")
+    wait_for(lambda: "/hooks/old" in site.ctl("host", "show", "w1"), "w1 reports the prefix", interval=0.5)
+
+    def apply_hooks(hooks):
+        path = site.home / "keys.yaml"
+        path.write_text(json.dumps({"keys": {"/config/web": {"value": "1"}, "/hooks/old": hooks}}, indent=1))
+        site.member.ctl("apply", path, "--wait")
+
+    files = {"/srv/web.conf": "one\n", "/etc/systemd/system/web.service": UNIT}
+    hook = {"key": "/config/web", "prepare": to_step("web", "prepare"), "command": "systemctl restart web"}
+    hook |= {"files": [{"dest": path, "inline": text, "mode": "0644"} for path, text in files.items()]}
+    hook |= {"prune": True, "on-failure": "rollback", "rollout": {"at-once": 1}, "healthy-for": 0}
+    other = {"other": json.dumps({"key": "/config/web", "files": [{"dest": "/srv/other", "inline": "kept"}]})}
+    apply_hooks(other | {"web": json.dumps(hook)})
+    assert host.take_steps() == ["web prepare", "web restart"]
+
+    site.write_groups(GROUPS)
+    site.write_service("web", files, restart="web", prepare=hook["prepare"])
+    assert site.apply() == {"w1": "unchanged"}
+    apply_hooks(other)
+    assert [host.read("/srv/web.conf"), host.read("/srv/other")] == ["one\n", "kept"]
+    assert host.take_steps() == []
+
+    # The site now owns the file that the hook has created.
+    (site.path / "services/web/files/srv/web.conf").unlink()
+    site.apply()
+    assert host.read("/srv/web.conf") is None
+    assert host.take_steps() == ["web restart"]

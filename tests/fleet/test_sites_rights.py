@@ -1,0 +1,171 @@
+"""Who can read and change what in two sites of one cluster. Needs root."""
+
+import shutil
+
+import pytest
+from fixture.fleet import request
+from fixture.processes import kill_tree, wait_for
+from fixture.sites import FAILED, MISTAKE, NOT_EMPTY, REFUSED, SiteFleet, read_tree
+
+# Each secret contains this text.
+MARK = "s3cr3t"
+SECRETS = {"password": f"{MARK}-{{{{ web }}}}", "token": f"{MARK}-db"}
+PASSWORD = "/sites/production/secrets/web/password"
+TOKEN = "/sites/production/secrets/db/token"
+DENIED = (401, 403)
+
+GROUPS = {"web": {"hosts": ["w1"], "services": ["web"]}, "db": {"hosts": ["w2"], "services": ["db"]}}
+
+
+@pytest.fixture(scope="module")
+def fleet(programs, shared_processes):
+    fleet = SiteFleet(programs, shared_processes, logging=["-vv"])
+    fleet.start_site(["w1", "w2"])
+    fleet.start_site(["s1"], "staging")
+    return fleet
+
+
+@pytest.fixture
+def site(fleet):
+    """Production, in which w1 runs `web` and w2 runs `db`."""
+    shutil.rmtree(fleet.path / "services", ignore_errors=True)
+    fleet.write_service("web", {"/srv/web.env.j2": "A={{ password }}\n"}, secrets=["password"])
+    fleet.write_service("db", {"/srv/db.env.j2": "B={{ token }}\n"}, secrets=["token"])
+    fleet.write_groups(GROUPS)
+    fleet.transcript.clear()
+    fleet.apply(secrets=SECRETS)
+    return fleet
+
+
+def read_key(site, host, key):
+    return request(site.daemons[host].as_root(), "GET", f"/v2/keys{key}?quorum=true&recursive=true")
+
+
+def write_key(site, host, key):
+    return request(site.daemons[host].as_root(), "PUT", f"/v2/keys{key}", "value=127.0.0.1&ttl=1")[0]
+
+
+def test_a_worker_reads_only_its_services_and_announces_only_itself(site):
+    assert read_tree(site.hosts["w1"].root, "srv/*") == {"/srv/web.env": (b"A=s3cr3t-{{ web }}\n", 0o600)}
+    assert read_key(site, "w1", PASSWORD)[0] == 200
+    assert SECRETS["token"] in read_key(site, "w2", TOKEN)[1]
+
+    for key in TOKEN, "/sites/production/services/db/vars", "/sites/production/hooks/db":
+        assert read_key(site, "w1", key)[0] in DENIED, key
+    for directory in "/", "/sites/production", "/sites/production/secrets":
+        assert SECRETS["token"] not in read_key(site, "w1", directory)[1]
+
+    assert write_key(site, "w1", "/services/production.web/w1") == 201
+    for key in PASSWORD, "/services/production.web/w2", "/services/production.db/w1", "/services/staging.web/w1":
+        assert write_key(site, "w1", key) in DENIED, key
+
+
+def test_rights_move_with_a_service_and_return_with_the_undo(site):
+    def check_owner(owner, other):
+        assert read_key(site, owner, TOKEN)[0] == 200
+        assert read_key(site, other, TOKEN)[0] in DENIED
+        assert [site.hosts[name].read("/srv/db.env") for name in (owner, other)] == ["B=s3cr3t-db\n", None]
+
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web", "db"]}, "db": {"hosts": ["w2"]}})
+    rights = {entry["host"]: (entry["gains"], entry["loses"]) for entry in site.plan()["rights"]}
+    assert rights == {"w1": (["db"], []), "w2": ([], ["db"])}
+    site.apply()
+    check_owner("w1", "w2")
+
+    site.ctl("undo", str(site.read_json("history", "db")["changes"][0]["id"]), "--wait")
+    check_owner("w2", "w1")
+
+
+def test_no_plan_or_log_shows_a_secret(site):
+    rotated = {"password": f"{MARK}-new"}
+    assert "/srv/web.env" in site.ctl("plan", ".", "--hooks", secrets=rotated, status=NOT_EMPTY)
+    assert site.apply(secrets=rotated) == {"w1": "changed", "w2": "unchanged"}
+
+    # An omitted secret keeps its value.
+    site.replace("services/web/files/srv/web.env.j2", "A=", "C=")
+    assert "+C=" in site.ctl("plan", ".", status=NOT_EMPTY)
+    site.ctl("apply", ".")
+    assert site.hosts["w1"].read("/srv/web.env") == "C=s3cr3t-new\n"
+
+    site.replace("services/web/files/srv/web.env.j2", "password", "{}[password]")
+    site.ctl("plan", ".", status=MISTAKE)
+    for arguments in ["history"], ["-o", "json", "history"], ["host", "show", "w1"]:
+        site.ctl(*arguments)
+
+    assert [output for output in site.transcript if MARK in output] == []
+    assert [log.name for log in site.processes.folder.glob("*.log") if MARK.encode() in log.read_bytes()] == []
+
+
+def test_empty_input_for_secrets_changes_nothing(site):
+    site.replace("services/web/files/srv/web.env.j2", "A=", "C=")
+    assert "empty" in site.ctl("apply", ".", secrets={}, status=MISTAKE)
+    site.ctl("plan", ".", status=NOT_EMPTY)
+
+
+def test_the_role_for_pull_requests_plans_without_secrets_and_cannot_apply(site):
+    reviewer = site.add_client("reviewer", "production.plan")
+    reviewer.ctl("plan", ".")
+
+    site.replace("services/web/files/srv/web.env.j2", "A=", "C=")
+    [change] = reviewer.plan()["changes"]
+    [file] = change["files"]
+    assert file["path"] == "/srv/web.env" and file["unknown"]
+
+    reviewer.ctl("get", PASSWORD, status=REFUSED)
+    reviewer.ctl("apply", ".", status=REFUSED)
+    assert [output for output in site.transcript if MARK in output] == []
+
+
+def test_the_ci_of_staging_cannot_change_production(site):
+    ci = site.add_client("ci", "staging.apply", sites=["staging", "production"])
+    site.write_groups({"trial": {"hosts": ["s1"], "services": ["web"]}}, "staging")
+    assert ci.apply("staging.yaml", secrets={"password": "staged"}) == {"s1": "changed"}
+    assert site.hosts["s1"].read("/srv/web.env") == "A=staged\n"
+    assert read_key(site, "s1", PASSWORD)[0] in DENIED
+
+    ci.ctl("apply", ".", secrets={"password": "staged", "token": "staged"}, status=REFUSED)
+    ci.ctl("get", PASSWORD, status=REFUSED)
+    change = site.read_json("history", "web")["changes"][0]["id"]
+    assert ci.attempt("undo", str(change)).returncode != 0
+
+    # A host of production does not run staging, even if staging names it.
+    site.write_groups({"trial": {"hosts": ["s1", "w2"], "services": ["web"]}}, "staging")
+    assert "w2" in ci.ctl("plan", "staging.yaml", status=MISTAKE)
+    ci.ctl("apply", "staging.yaml", "--allow-missing", "w2")
+    assert read_key(site, "w2", "/sites/staging/secrets/web/password")[0] in DENIED
+
+    site.ctl("plan", ".", secrets=SECRETS)
+    assert [site.hosts[name].read("/srv/web.env") for name in ("w1", "w2")] == ["A=s3cr3t-{{ web }}\n", None]
+
+
+def test_a_failed_change_takes_back_the_rights_that_it_gave(site):
+    site.write_groups(GROUPS | {"db": {"hosts": ["w1", "w2"], "services": ["db"]}})
+    site.write_service("db", {}, secrets=["token"], check="test {{ inventory_hostname }} = w2")
+    site.ctl("apply", ".", status=FAILED)
+
+    assert read_key(site, "w1", TOKEN)[0] in DENIED
+    assert site.hosts["w1"].read("/srv/db.env") is None
+
+
+def test_a_host_that_boots_later_gets_the_services_of_its_role(site):
+    site.write_groups(GROUPS | {"pool": {"role": "pool", "services": ["web"]}})
+    site.ctl("site", "login", "--name", "admin.production")
+    site.apply()
+
+    [late] = site.add_workers(["late"], role="pool")
+    wait_for(lambda: late.read("/srv/web.env") == "A=s3cr3t-{{ web }}\n", "the new host has the file")
+    assert read_key(site, "late", TOKEN)[0] in DENIED
+
+
+def test_a_reinstalled_worker_needs_consent(site):
+    kill_tree(site.hosts["w2"].process)
+    site.daemons["w2"].stop()
+    shutil.rmtree(site.daemons["w2"].data)
+    site.ctl("host", "forget", "w2")
+    [reinstalled] = site.add_workers(["w2"])
+
+    assert "--accept-key" in site.ctl("apply", ".", status=REFUSED)
+    assert read_key(site, "w2", TOKEN)[0] in DENIED
+
+    site.ctl("apply", ".", "--accept-key", "w2")
+    assert reinstalled.read("/srv/db.env") == "B=s3cr3t-db\n"

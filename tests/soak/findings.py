@@ -15,6 +15,7 @@ class Anomaly(Enum):
     WRONG_PREPARATION = "late or needless preparations"
     WRONG_ORDER = "restarts out of order"
     TOO_FEW_HEALTHY = "restarts below min-healthy"
+    INEXACT_PLAN = "inexact plans"
     STUCK = "stuck jobs or fleets"
     ERROR = "crashes and other errors"
 

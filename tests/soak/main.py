@@ -18,6 +18,7 @@ from pathlib import Path
 from fixture.processes import run
 
 from .journal import start_thread
+from .plans.series import PlanSeries
 from .report import Report
 from .scenarios import GROUP_OF
 from .series import Series
@@ -45,6 +46,8 @@ def main():
     for number in range(options.fleets):
         timers = DEFAULT if number < options.default_timers else QUICK
         threads.append(start_thread(Series(options, options.seed + number, timers, report, is_over).run))
+    for number in range(options.sites):
+        threads.append(start_thread(PlanSeries(options, options.seed + number, report, is_over).run))
     for thread in threads:
         thread.join()
 
@@ -61,6 +64,7 @@ def parse_options():
     add("--programs", type=Path, default=target / "debug", help="folder with etcd and etcdctl (default: target/debug)")
     add("--seed", type=int, default=random.randrange(1_000_000), help="seed of the first fleet; the others count up")
     add("--fleets", type=int, default=1, help="fleets that run at once; odd seeds use v3, even ones v2 (default: 1)")
+    add("--sites", type=int, default=0, help="further fleets, which check the plans of a site (default: 0)")
     add("--default-timers", type=int, default=0, metavar="FLEETS", help="how many use the default timers (default: 0)")
     add("--changes", type=int, help="begin no trial after this many changes in all (default: 30 without --seconds)")
     add("--seconds", type=int, help="begin no trial after this time")
@@ -73,8 +77,10 @@ def parse_options():
         parser.error(f"there is no scenario {unknown[0]}; --help lists them")
     if options.old_settings and any(GROUP_OF[scenarios[name]] == "settings" for name in options.scenarios):
         parser.error("--old-settings excludes the scenarios of scenarios/settings.py")
-    if options.fleets < 1:
-        parser.error("--fleets must be at least 1")
+    if options.old_settings and options.sites:
+        parser.error("--old-settings excludes --sites")
+    if max(options.fleets, options.sites) < 1:
+        parser.error("--fleets or --sites must be at least 1")
     if os.geteuid() != 0:
         parser.error("hooks from keys and mount namespaces need root")
 

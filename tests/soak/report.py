@@ -33,9 +33,10 @@ class Report:
 
     def print_summary(self):
         totals = self.totals
-        groups = ", ".join(f"{totals[group]} {group}" for group in GROUPS)
+        groups = ", ".join(f"{totals[group]} {group}" for group in (*GROUPS, "sites"))
         print(f"\n{totals['changes']} changes ({groups}): {totals['bad']} bad, {totals['default']} with default timers")
         print(f"{totals['restarts']} restarts, {totals['requests']} requests")
+        print(f"plans named {totals['certain']} files and commands as certain, and {totals['unknown']} as unknown")
 
         own, children = (sum(resource.getrusage(who)[:2]) for who in (resource.RUSAGE_SELF, resource.RUSAGE_CHILDREN))
         print(f"{time.monotonic() - self.began:.0f} s; CPU time: {children:.0f} s for programs, {own:.0f} s for Python")

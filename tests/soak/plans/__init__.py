@@ -1,0 +1,1 @@
+"""Random edits of a site, whose plans must be exact."""

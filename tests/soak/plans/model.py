@@ -1,0 +1,130 @@
+"""A site as plain data, its random edits, and the files that it must give each host."""
+
+import shutil
+from dataclasses import dataclass, field
+
+from fixture.sites import UNIT, to_step
+
+HOSTS = ["w1", "w2", "w3"]
+# How each service takes a change. `cron` has only files.
+VERBS = {"web": "restart", "proxy": "reload", "cron": None}
+
+
+@dataclass
+class Service:
+    hosts: list
+    release: int = 0
+    heading: int = 0
+    comment: int = 0
+    mode: int = 0o644
+    password: str = "s3cr3t-0"
+    copies: dict = field(default_factory=dict)
+    # The variable SERVICE_value, for the service's group and for single hosts.
+    value: int = 0
+    host_values: dict = field(default_factory=dict)
+
+
+def make_site():
+    return {"web": Service(["w1", "w2"]), "proxy": Service(["w2", "w3"]), "cron": Service(["w1"])}
+
+
+def write_site(site, checkout):
+    """Write the site's directory, and return the secrets that it needs."""
+    shutil.rmtree(checkout.path / "services", ignore_errors=True)
+    groups = {"fleet": {"hosts": HOSTS}}
+    for name, service in site.items():
+        if service.hosts:
+            groups[name] = {"hosts": service.hosts, "services": [name], "vars": {f"{name}_value": service.value}}
+            write_service(name, service, checkout)
+    checkout.write_groups(groups)
+
+    for host in HOSTS:
+        values = {name: service.host_values[host] for name, service in site.items() if host in service.host_values}
+        checkout.write(f"host_vars/{host}.yml", {f"{name}_value": value for name, value in values.items()})
+    return {f"{name}_password": service.password for name, service in site.items()}
+
+
+def write_service(name, service, checkout):
+    template = f"{{# {service.comment} #}}heading {service.heading}\n{{{{ inventory_hostname }}}} {{{{ line }}}}\n"
+    files = {"conf.j2": template, "password.j2": f"{{{{ {name}_password }}}}\n", **service.copies}
+    settings = {
+        "prepare": f"{to_step(name, 'prepare')}; : {service.release}",
+        "check": f"{to_step(name, 'check')}; test ! -e /srv/{name}/bad",
+        "secrets": [f"{name}_password"],
+    }
+    if VERBS[name]:
+        settings[VERBS[name]] = name
+
+    paths = {f"/srv/{name}/conf": {"mode": f"{service.mode:04o}"}}
+    checkout.write_service(name, {f"/srv/{name}/{file}": data for file, data in files.items()}, files=paths, **settings)
+    checkout.write(f"services/{name}/defaults.yml", {"line": f"value {{{{ {name}_value }}}}"})
+
+
+def list_files(site, host):
+    """Return the content and the mode of each file that a host must have."""
+    files = {}
+    for name, service in site.items():
+        if host not in service.hosts:
+            continue
+
+        value = service.host_values.get(host, service.value)
+        files[f"/srv/{name}/conf"] = (f"heading {service.heading}\n{host} value {value}\n".encode(), service.mode)
+        files[f"/srv/{name}/password"] = (f"{service.password}\n".encode(), 0o600)
+        files |= {f"/srv/{name}/{file}": (content, 0o644) for file, content in service.copies.items()}
+        if VERBS[name]:
+            files[f"/etc/systemd/system/{name}.service"] = (UNIT.encode(), 0o644)
+    return files
+
+
+def edit_group_value(service, _dice):
+    service.value += 1
+
+
+def edit_host_value(service, dice):
+    """Add or remove an override, which may equal the group's value."""
+    host = dice.choice(HOSTS)
+    if service.host_values.pop(host, None) is None:
+        service.host_values[host] = service.value + dice.randrange(2)
+
+
+def edit_template(service, _dice):
+    service.heading += 1
+
+
+def edit_comment(service, _dice):
+    service.comment += 1
+
+
+def edit_prepare(service, _dice):
+    service.release += 1
+
+
+def edit_mode(service, _dice):
+    service.mode ^= 0o004
+
+
+def rotate_secret(service, dice):
+    service.password = f"s3cr3t-{dice.getrandbits(32)}"
+
+
+def edit_copies(service, dice):
+    names = dice.sample(["logo", "_hidden", "deep/er/file", "two words"], dice.randrange(4))
+    service.copies = {name: dice.choice([b"", b"text\n", b"\xff\x00"]) for name in names}
+
+
+def move(service, dice):
+    service.hosts = sorted(dice.sample(HOSTS, dice.randint(1, len(HOSTS))))
+
+
+def remove(service, _dice):
+    service.hosts = []
+
+
+def fail_check(service, _dice):
+    service.copies["bad"] = b""
+
+
+WEIGHTS = {
+    edit_group_value: 2, edit_host_value: 2, edit_template: 1, edit_comment: 1, edit_prepare: 1, edit_mode: 1,
+    rotate_secret: 1, edit_copies: 2, move: 2, remove: 1, fail_check: 1,
+}

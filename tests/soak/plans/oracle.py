@@ -1,0 +1,61 @@
+"""Compares a plan with what a host has done."""
+
+from collections import Counter
+
+
+def list_effects(before, after, steps):
+    """Return what has happened on a host, given its files before and after, and the commands that it has logged."""
+    effects = Counter(steps)
+    for path in before.keys() | after.keys():
+        if path not in before:
+            effects[f"add {path}"] = 1
+        elif path not in after:
+            effects[f"remove {path}"] = 1
+        elif before[path] != after[path]:
+            effects[f"change {path}"] = 1
+    return effects
+
+
+def list_changes(plan, host):
+    return [change for change in plan["changes"] if host in change["hosts"]]
+
+
+def list_predictions(plan, host):
+    """Return the effects on a host that a plan names as certain, and those that it marks as unknown."""
+    certain = Counter()
+    unknown = Counter()
+    for change in list_changes(plan, host):
+        named = [(f"{file['action']} {file['path']}", file) for file in change["files"]]
+        named += [(f"{change['service']} {command['kind']}", command) for command in change["commands"]]
+
+        # All hosts are up and all secrets are readable, so few marks have an excuse.
+        has_other_paths = any(file["action"] != "change" for file in change["files"])
+        for effect, item in named:
+            reason = item["unknown"] or ""
+            may_repeat_prepare = "undone" in reason
+            is_unknown = reason and (has_other_paths or may_repeat_prepare)
+            (unknown if is_unknown else certain)[effect] += 1
+    return certain, unknown
+
+
+def list_errors(plan, host, before, after, steps):
+    effects = list_effects(before, after, steps)
+    certain, unknown = list_predictions(plan, host)
+    errors = [f"planned but not done: {effect}" for effect in certain - effects]
+    errors += [f"done but not planned: {effect}" for effect in effects - certain - unknown]
+
+    for change in list_changes(plan, host):
+        for file in change["files"]:
+            path = file["path"]
+            # The other files are binary or secret.
+            has_diff = path.endswith("/conf") and path in before and path in after
+            if has_diff and not is_diff_of(file["diff"] or "", before[path][0], after[path][0]):
+                errors.append(f"wrong diff of {path}: {file['diff']!r}")
+    return errors
+
+
+def is_diff_of(diff, old, new):
+    old_lines = set(old.decode().splitlines())
+    new_lines = set(new.decode().splitlines())
+    expected = {f"-{line}" for line in old_lines - new_lines} | {f"+{line}" for line in new_lines - old_lines}
+    return expected == {line for line in diff.splitlines() if line.startswith(("-", "+"))}

@@ -1,0 +1,132 @@
+"""The edits of one seed, each of which is planned, applied and planned again."""
+
+import copy
+import random
+import shutil
+import tempfile
+import traceback
+from collections import Counter
+from pathlib import Path
+
+from fixture.processes import Processes
+from fixture.sites import FAILED, SiteFleet, read_tree
+
+from ..findings import Anomaly, Finding
+from ..scenarios import deal
+from . import model, oracle
+
+
+def read_files(host):
+    files = read_tree(host.root, "srv/**/*")
+    for name in model.VERBS:
+        files |= read_tree(host.root, f"etc/systemd/system/{name}.service")
+    return files
+
+
+def read_announcers(host):
+    """Return the generated units, which a plan names but the model does not describe."""
+    return read_tree(host.root, "etc/systemd/system/etcd-announce@production.*")
+
+
+class PlanSeries:
+    def __init__(self, options, seed, report, is_over):
+        self.options = options
+        self.seed = seed
+        self.report = report
+        self.is_over = is_over
+        self.dice = random.Random(seed)
+        self.edits = deal(model.WEIGHTS, self.dice)
+        self.number = 0
+        self.fleet = None
+        # The site that is in force.
+        self.site = None
+
+    def run(self):
+        """Run until the soak is over. An anomaly ends its fleet, and an error ends the series."""
+        while self.number == 0 or not self.is_over():
+            folder = Path(tempfile.mkdtemp(prefix=f"oxetcd-soak-site-{self.seed}-"))
+            try:
+                with Processes(folder) as processes:
+                    has_passed = self.run_fleet(processes)
+            except Exception:  # noqa: BLE001 - An error in this thread must fail the run.
+                finding = Finding(Anomaly.ERROR, traceback.format_exc())
+                self.report.add(f"seed {self.seed} plan {self.number}", [finding], {}, self.list_evidence(folder))
+                return
+
+            if has_passed and not self.options.keep:
+                shutil.rmtree(folder)
+
+    def run_fleet(self, processes):
+        self.fleet = SiteFleet(self.options.programs, processes)
+        self.fleet.start_site(model.HOSTS)
+
+        has_passed = self.run_trial(model.make_site(), ["first apply"])
+        while has_passed and not self.is_over():
+            has_passed = self.run_trial(*self.edit_site())
+        return has_passed
+
+    def edit_site(self):
+        site = copy.deepcopy(self.site)
+        labels = []
+        for _ in range(self.dice.randint(1, 3)):
+            name = self.dice.choice(list(site))
+            edit = next(self.edits) if site[name].hosts else model.move
+            edit(site[name], self.dice)
+            labels.append(f"{edit.__name__} {name}")
+            if edit is model.fail_check:
+                break
+        return site, labels
+
+    def run_trial(self, site, labels):
+        self.number += 1
+        self.fleet.transcript.clear()
+        totals = Counter(changes=1, sites=1)
+        if any("bad" in service.copies for service in site.values()):
+            totals["bad"] = 1
+            findings = self.apply_bad(site)
+        else:
+            findings = self.apply_good(site, totals)
+
+        for name, host in self.fleet.hosts.items():
+            if wrong := oracle.list_effects(model.list_files(self.site, name), read_files(host), []):
+                findings.append(Finding(Anomaly.FALSE_STATUS, f"{name} differs from the site: {list(wrong)}"))
+        if self.fleet.attempt("plan", ".", secrets=model.write_site(self.site, self.fleet)).returncode != 0:
+            findings.append(Finding(Anomaly.INEXACT_PLAN, "the second plan is not empty"))
+        assert not any("s3cr3t" in output for output in self.fleet.transcript), "etcdctl has printed a secret"
+
+        title = f"seed {self.seed} plan {self.number} ({'; '.join(labels)})"
+        self.report.add(title, findings, totals, self.list_evidence(self.fleet.processes.folder))
+        return not findings
+
+    def apply_bad(self, site):
+        status = self.fleet.attempt("apply", ".", secrets=model.write_site(site, self.fleet)).returncode
+        # A plan does not describe a rollback.
+        for host in self.fleet.hosts.values():
+            host.take_steps()
+        return [] if status == FAILED else [Finding(Anomaly.FALSE_STATUS, f"a bad site exits with {status}")]
+
+    def apply_good(self, site, totals):
+        before = {name: read_files(host) | read_announcers(host) for name, host in self.fleet.hosts.items()}
+        secrets = model.write_site(site, self.fleet)
+        plan = self.fleet.plan(secrets=secrets)
+        verdicts = self.fleet.apply(secrets=secrets)
+        self.site = site
+
+        findings = []
+        for name, host in self.fleet.hosts.items():
+            after = read_files(host) | read_announcers(host)
+            steps = host.take_steps()
+            errors = oracle.list_errors(plan, name, before[name], after, steps)
+
+            has_changed = after != before[name] or any(not step.endswith(" check") for step in steps)
+            if verdicts.get(name) != ("changed" if has_changed else "unchanged"):
+                errors.append(f"apply calls the host {verdicts.get(name)}")
+            findings += [Finding(Anomaly.INEXACT_PLAN, f"{name}: {error}") for error in errors]
+
+            certain, unknown = oracle.list_predictions(plan, name)
+            totals.update(certain=certain.total(), unknown=unknown.total())
+        return findings
+
+    def list_evidence(self, folder):
+        repeat = f"tests/soak/run --fleets 0 --sites 1 --seed {self.seed} --changes {max(self.number, 1)}"
+        return [*(self.fleet.transcript if self.fleet else []), f"logs: {folder}", f"repeat: {repeat}"]

@@ -72,7 +72,7 @@ start_jobs_before() {
   fi
   # The images of the booted hosts. A suite that needs one sooner waits for its lock.
   if [ "$1" = instructions ] && is_selected packages; then
-    niceness=0 start_job hosts bash -ec '. tests/system/hosts.sh; hosts_base; hosts_cloud_base; hosts_etcd_base'
+    niceness=0 start_job hosts bash -ec '. tests/system/hosts.sh; hosts_base; hosts_cloud_base; hosts_shop_base; hosts_etcd_base'
   fi
   # The simulation only computes, and the suites from here on mostly wait.
   if [ "$1" = faults ] && is_selected simulation; then
@@ -82,7 +82,7 @@ start_jobs_before() {
   # The soak mostly waits too. It has a high priority, because a starved host would fail a good change.
   if [ "$1" = faults ] && is_selected soak; then
     await_release
-    niceness=-5 start_job soak tests/soak/run --programs "$programs" --seed "${CI_SOAK_SEED:-0}" --fleets 6 --seconds 150
+    niceness=-5 start_job soak tests/soak/run --programs "$programs" --seed "${CI_SOAK_SEED:-0}" --fleets 6 --sites 1 --seconds 150
   fi
   if [ "$1" = instructions ] && is_selected format; then
     cargo clippy --version >/dev/null 2>&1 || rustup component add clippy

@@ -82,6 +82,14 @@ hosts_etcd_base() {
     etcd-server etcd-client patroni python3-etcd postgresql rpm
 }
 
+# hosts_shop_base: the same with Python, git and sudo. apt can install nginx from a folder.
+hosts_shop_base() {
+  hosts_derive shop-1 'mkdir /srv/debian; cd /srv/debian; apt-get download nginx nginx-common
+    apt-cache show --no-all-versions nginx nginx-common | sed "s,^Filename: .*/,Filename: ./," >Packages
+    echo "deb [trusted=yes] file:/srv/debian ./" >/etc/apt/sources.list; apt-get update -q' \
+    python3 git sudo
+}
+
 # host_disk NAME: print the path of its root.
 host_disk() { echo "$HOSTS_STATE/$1/root"; }
 

@@ -1,0 +1,103 @@
+# Scenarios of the case `shop` that run only by name or with SYSTEM_ALL=1.
+#
+# shellcheck shell=bash
+
+# shop_try_mistake FILE SCRIPT PATTERN: check that an edit with sed fails on a host with such a message, and is undone.
+shop_try_mistake() {
+  shop_set shop health-timeout 5
+  shop_edit "$1" "$2"
+  shop_apply_bad "$3"
+  within 30 shop_serves h4 h2 h3
+}
+
+# The mistakes that tests/fleet/test_sites_mistakes.py leaves out, because only a host can find them.
+scenario_shop_mistakes() { # optional
+  shop_start_load
+  shop_try_mistake shop s,/index.html,/health, 404
+  shop_try_mistake shop s/8000/8080/ 8080
+  shop_try_mistake shop s/python3/pyhton3/ 'Unable to locate package'
+  shop_try_mistake unit s/http.server/http.servr/ 'No module named'
+  shop_try_mistake nginx '/proxy_pass/s/;//' 'shop\.conf:[0-9]+'
+  shop_check_no_outage
+}
+
+# The unit may start once an hour, which must block neither a restart nor a rollback.
+scenario_shop_start_limit() { # optional
+  shop_start_load
+  shop_edit unit 's/^\[Unit\]/&\nStartLimitIntervalSec=1h\nStartLimitBurst=1/'
+  shop_apply
+  print_failure 0 shop_run 'etcdctl restart shop' >/dev/null
+  shop_try_mistake unit s/http.server/http.servr/ shop
+
+  shop_edit unit /StartLimit/d
+  shop_apply
+  shop_check_no_outage
+}
+
+# A service with a hand-written hook and announcer takes the steps of docs/sites.md.
+scenario_shop_adoption() { # optional
+  local before unit=/etc/systemd/system/wiki.service announcer=/etc/etcd/announce.d/wiki.conf
+  sed 's,/srv/shop 8000,/srv 8002,' "$(shop_path unit)" | shop_write "services/wiki/files$unit"
+  host_run h1 etcdctl set /config/wiki/unit "$(cat "$(shop_path "services/wiki/files$unit")")"$'\n' >/dev/null
+  host_run h1 'cat >/etc/etcd/hooks.d/wiki.yaml && systemctl reload etcd-hooks' <<END
+key: /config/wiki
+files:
+  - {dest: $unit, copy: /config/wiki/unit, mode: "0644"}
+  - {dest: $announcer, inline: "ETCD_ANNOUNCE_VALUE={{ host.address }}:8002", create-dirs: true}
+prune: true
+services: [wiki]
+command: systemctl enable wiki etcd-announce@wiki && systemctl restart wiki
+on-failure: rollback
+rollout: {at-once: 1}
+healthy-for: 0
+END
+  within 60 host_run h1 etcdctl get /services/wiki/h1
+  before=$(shop_print_starts wiki h1)
+
+  printf '%s\n' 'restart: wiki' 'port: 8002' 'healthy-for: 0' | shop_write services/wiki/service.yaml
+  echo '  wiki: {hosts: [h1], services: [wiki]}' >>"$(shop_path site.yaml)"
+  shop_apply
+  host_run h1 'rm /etc/etcd/hooks.d/wiki.yaml && systemctl reload etcd-hooks'
+  within 30 host_run h1 etcdctl get /services/production.wiki/h1
+  is active print_property h1 etcd-announce@wiki ActiveState
+
+  echo "files: {$announcer: {absent: true}}" >>"$(shop_path services/wiki/service.yaml)"
+  shop_apply
+  is inactive print_property h1 etcd-announce@wiki ActiveState
+  is active print_property h1 wiki ActiveState
+  is "$before" shop_print_starts wiki h1
+}
+
+# The new worker h5 serves production, and then moves to staging.
+scenario_shop_staging() { # optional
+  local commands
+  shop_make_host h5
+  command install -D -m 600 "$(host_disk h6)/root/.ssh/id_ed25519.pub" "$(host_disk h5)/root/.ssh/authorized_keys"
+  host_boot h5
+  shop_start_load
+  shop_place web hosts 'h2, h3, h5'
+  shop_guide site/join 'h1 h2 h3 h4=h5'
+  shop_apply
+  within 30 shop_serves h4 h2 h3 h5
+
+  shop_place web hosts 'h2, h3'
+  shop_apply
+  shop_check_retired shop h5
+
+  shop_write staging.yaml <<END
+name: staging
+$(grep ^members: "$(shop_path site.yaml)")
+groups:
+  trial: {hosts: [h5], services: [shop], vars: {version: staged}}
+END
+  shop_commit
+  commands=$(print_block docs/sites.md "Staging" 1)
+  # Forget the worker once it has the new token, or it would enrol again with its old role.
+  commands=${commands/etcdctl apply/etcdctl host forget s1; etcdctl apply}
+  print_failure 0 shop_run "${commands//s1/h5}" >/dev/null
+
+  says "$(host_run h6 curl http://h5:8000/)" 'staged on h5'
+  print_failure 4 host_run h5 etcdctl ls /services/production.shop >/dev/null
+  shop_check_no_outage
+  ! grep -m 1 staged "$(site_requests)" || fail "staging has served a request of production"
+}

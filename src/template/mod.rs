@@ -5,6 +5,7 @@
 //! - `readers` provides the functions that read keys, and `host` provides the `host` variable.
 //! - `filters`, `quote` and `ansible` provide the filters, and `confd` provides confd's functions.
 //! - `pattern` matches keys against globs.
+//! - `site` has the variables of a site's service.
 //! - `source` and `lint` inspect a template before it runs.
 //! - `text` converts values to text.
 //! - `trace` finds the key that caused an error.
@@ -19,6 +20,7 @@ mod pattern;
 pub(crate) mod quote;
 pub(crate) mod readers;
 pub(crate) mod sandbox;
+pub(crate) mod site;
 pub(crate) mod source;
 pub(crate) mod text;
 pub(crate) mod trace;

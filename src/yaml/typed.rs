@@ -21,6 +21,8 @@ pub(crate) enum Typed {
     Text(String),
     /// A date without quotes, such as `2025-01-31`.
     Date(String),
+    /// A text with a tag of Jinja, under [`Templates::Marked`].
+    Template(String),
     List(Vec<Typed>),
     /// The pairs in their order. A repeated key has its first place and its last value.
     Map(Vec<(Typed, Typed)>),
@@ -32,12 +34,29 @@ pub(crate) enum Typed {
     },
 }
 
+/// The treatment of a text that has a tag of Jinja, and is not tagged `!unsafe`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Templates {
+    Refused,
+    Literal,
+    Marked,
+}
+
 /// Returns the top-level names of a document with their values. An empty document has none.
 ///
 /// # Errors
 ///
 /// The text is not valid, exceeds a limit, or is not a mapping. The message has no value, which may be a password.
 pub(crate) fn read_variables(text: &str) -> Result<Vec<(String, Typed)>, Unreadable> {
+    let variables = read_located_variables(text, Templates::Refused)?.into_iter();
+    Ok(variables.map(|(name, _, value)| (name, value)).collect())
+}
+
+/// Does the same as [`read_variables`], and also returns the line of each name.
+pub(crate) fn read_located_variables(
+    text: &str,
+    templates: Templates,
+) -> Result<Vec<(String, usize, Typed)>, Unreadable> {
     let json = check_json(text);
     let is_json = json.is_ok();
     let (root, tags) = read_with_unsafe(text)?;
@@ -60,9 +79,10 @@ pub(crate) fn read_variables(text: &str) -> Result<Vec<(String, Typed)>, Unreada
     let reader = Reader {
         tags,
         is_json,
-        refuses_templates: true,
+        templates,
     };
-    let read_variable = |(key, node): &(Node, Node)| Ok((read_name(key)?, reader.read(node)?));
+    let read_variable =
+        |(key, node): &(Node, Node)| Ok((read_name(key)?, key.position.line, reader.read(node)?));
     merge_pairs(&root)?.into_iter().map(read_variable).collect()
 }
 
@@ -72,7 +92,7 @@ pub(crate) fn read_value(text: &str) -> Result<Typed, Unreadable> {
     let reader = Reader {
         tags,
         is_json: false,
-        refuses_templates: false,
+        templates: Templates::Literal,
     };
     reader.read(&root)
 }
@@ -129,8 +149,7 @@ fn merge_pairs(mapping: &Node) -> Result<Vec<&(Node, Node)>, Unreadable> {
 struct Reader {
     tags: ScalarTags,
     is_json: bool,
-    /// Whether a text with a tag of Jinja is unusable without `!unsafe`.
-    refuses_templates: bool,
+    templates: Templates,
 }
 
 impl Reader {
@@ -172,7 +191,7 @@ impl Reader {
         }
 
         // Ansible does not evaluate the keys of a mapping.
-        if let (Typed::Unusable { .. }, Some(text)) = (&typed, key.scalar()) {
+        if let (Typed::Unusable { .. } | Typed::Template(_), Some(text)) = (&typed, key.scalar()) {
             return Ok(Typed::Text(text.to_owned()));
         }
         Ok(typed)
@@ -184,12 +203,20 @@ impl Reader {
 
         let tag = self.tags.get(&node.position).map(String::as_str);
         let converted = match tag {
+            Some("!vault") if self.templates == Templates::Marked => {
+                return unusable(
+                    "is encrypted by Ansible Vault; list it in `secrets`, and pass its plain text to `--secrets`",
+                );
+            }
             Some("!vault") => {
                 return unusable(
                     "is encrypted by Ansible Vault; store the secret in a key, and read it with `get`",
                 );
             }
-            None | Some("!!str") if self.refuses_templates && has_template(text) => {
+            None | Some("!!str") if self.templates == Templates::Marked && has_template(text) => {
+                Some(Typed::Template(text.to_owned()))
+            }
+            None | Some("!!str") if self.templates == Templates::Refused && has_template(text) => {
                 return unusable(HAS_TEMPLATE);
             }
             None | Some("!unsafe" | INSIDE_UNSAFE) if is_plain => self.resolve(text, line),

@@ -108,7 +108,7 @@ fn from_typed(typed: &Typed) -> Result<Value, Error> {
         Typed::Bool(flag) => Value::from(*flag),
         Typed::Integer(number) => Value::from(*number),
         Typed::Float(number) => Value::from(*number),
-        Typed::Text(text) => Value::from(&**text),
+        Typed::Text(text) | Typed::Template(text) => Value::from(&**text),
         Typed::Date(date) => Value::from_object(Date(date.clone())),
         Typed::List(items) => items.iter().map(from_typed).collect::<Result<_, _>>()?,
         Typed::Map(pairs) => {

@@ -1,5 +1,6 @@
 //! Lists and mappings that a template can change, as in `{% set _ = names.append(name) %}`.
 
+use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use indexmap::IndexMap;
@@ -25,6 +26,31 @@ struct Mutable<T> {
 type List = Mutable<Vec<Value>>;
 type Mapping = Mutable<Pairs>;
 
+/// An item that is computed when it is read. It never leaves its list or mapping.
+struct Deferred(Box<dyn Fn() -> Value + Send + Sync>);
+
+impl fmt::Debug for Deferred {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("deferred")
+    }
+}
+
+impl Object for Deferred {}
+
+/// Returns an item for a collection that is then passed to [`to_mutable`]. Each read calls
+/// `compute`, which must cache its result.
+pub(crate) fn defer(compute: impl Fn() -> Value + Send + Sync + 'static) -> Value {
+    Value::from_object(Deferred(Box::new(compute)))
+}
+
+/// Computes a deferred item. Its collection must be unlocked, because the item may refer to it.
+fn resolve(item: Value) -> Value {
+    match item.downcast_object_ref() {
+        Some(Deferred(compute)) => compute(),
+        None => item,
+    }
+}
+
 impl<T> Mutable<T> {
     fn lock(&self) -> MutexGuard<'_, T> {
         self.content.lock().unwrap_or_else(PoisonError::into_inner)
@@ -37,7 +63,8 @@ impl Object for List {
     }
 
     fn get_value(self: &Arc<Self>, index: &Value) -> Option<Value> {
-        self.lock().get(index.as_usize()?).cloned()
+        let item = self.lock().get(index.as_usize()?).cloned();
+        item.map(resolve)
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
@@ -60,7 +87,7 @@ impl Iterator for Cursor {
     fn next(&mut self) -> Option<Value> {
         let item = self.list.lock().get(self.index)?.clone();
         self.index += 1;
-        Some(item)
+        Some(resolve(item))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -76,7 +103,8 @@ impl Object for Mapping {
         if !is_hashable(key) {
             return None;
         }
-        self.lock().get(key).cloned()
+        let item = self.lock().get(key).cloned();
+        item.map(resolve)
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
@@ -179,13 +207,19 @@ pub(super) fn change(call: &mut Call) -> Result<Value, Error> {
         check_no_cycle(call.input, argument, 0)?;
     }
 
-    if let Some(list) = call.input.downcast_object_ref::<List>() {
+    let result = if let Some(list) = call.input.downcast_object_ref::<List>() {
+        // These methods compare items, so compute the deferred ones first.
+        if matches!(call.name, "remove" | "sort") {
+            let items = call.input.try_iter()?.collect();
+            *list.lock() = items;
+        }
         change_list(call, &mut list.lock())
     } else if let Some(mapping) = call.input.downcast_object_ref::<Mapping>() {
         change_mapping(call, &mut mapping.lock())
     } else {
         Err(call.error("cannot change this value; copy it first with `.copy()`"))
-    }
+    };
+    result.map(resolve)
 }
 
 /// Fails if adding `value` to `container` would create a reference cycle, which could be neither printed nor freed.

@@ -4,11 +4,14 @@
 //! is null. A single value keeps its original type. Several values are concatenated into a string.
 
 use minijinja::value::{Value, ValueKind};
-use minijinja::{Error, State};
+use minijinja::{Environment, Error, State};
 
-use super::mutable::has_written_order;
+use super::mutable::{has_written_order, to_mutable};
 use super::python::{self, is_list, is_mapping, is_omitted};
 use crate::template::text::{check_defined, check_depth};
+
+/// The global that marks a template as the value of a variable.
+const KEEPS_TYPE: &str = "__keeps_type";
 
 /// The output of a template, macro or block so far, which decides the type of its result. As in
 /// Ansible, a macro that prints only a list returns that list instead of a string.
@@ -27,6 +30,10 @@ struct Outputs {
     file: Printed,
     /// A summary of what each active macro or block has printed, with the innermost last.
     captures: Vec<Printed>,
+    /// The first value that a variable's template has printed, unless that is a string. It is left
+    /// out of the text, because converting it would evaluate all of its items.
+    withheld: Option<Value>,
+    has_omitted: bool,
 }
 
 /// The number of newlines at the end of a template. Ansible appends them to the output if
@@ -66,6 +73,8 @@ fn count_final_newlines(text: &str) -> usize {
 pub(super) fn print(state: &mut State, value: Value) -> Result<Value, Error> {
     check_defined(state, &value)?;
     if value.is_none() || is_omitted(&value) {
+        let outputs = state.get_or_insert_extension_with(Outputs::default);
+        outputs.has_omitted |= is_omitted(&value);
         return Ok("".into());
     }
 
@@ -81,7 +90,44 @@ pub(super) fn print(state: &mut State, value: Value) -> Result<Value, Error> {
     if is_text {
         return Ok(value);
     }
+
+    let is_first = outputs.captures.is_empty() && matches!(outputs.file, Printed::Typed(_));
+    if is_first && keeps_type(state) {
+        state
+            .get_or_insert_extension_with(Outputs::default)
+            .withheld = Some(value);
+        return Ok("".into());
+    }
     python::to_text(&finalize(value, 0)?).map(Value::from)
+}
+
+/// Makes [`to_result`] give the typed value of a variable instead of the text of a file.
+pub(crate) fn keep_result_type(engine: &mut Environment<'_>) {
+    engine.add_global(KEEPS_TYPE, true);
+}
+
+fn keeps_type(state: &State) -> bool {
+    state.env().globals().any(|(name, _)| name == KEEPS_TYPE)
+}
+
+/// Returns the result of a template that has ended, and has printed `text`.
+pub(crate) fn to_result(state: &State, text: String) -> Result<Value, Error> {
+    if !keeps_type(state) {
+        return Ok(text.into());
+    }
+    let Some(outputs) = state.get_extension::<Outputs>() else {
+        return Ok(Value::from(()));
+    };
+
+    Ok(match (&outputs.file, &outputs.withheld) {
+        (Printed::Nothing, _) if outputs.has_omitted => Value::from_object(python::Omit),
+        (Printed::Nothing, _) => Value::from(()),
+        (Printed::Typed(value), _) => to_mutable(value),
+        (Printed::Text, Some(first)) => {
+            Value::from(python::to_text(&finalize(first.clone(), 0)?)? + &text)
+        }
+        (Printed::Text, None) => Value::from(text),
+    })
 }
 
 /// Turns tuples into lists, and drops the items whose value is Ansible's `omit` placeholder.

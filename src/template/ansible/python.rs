@@ -49,7 +49,7 @@ pub(crate) fn is_plain_data(value: &Value) -> bool {
     is_date(value) || is_omitted(value)
 }
 
-pub(super) fn is_omitted(value: &Value) -> bool {
+pub(crate) fn is_omitted(value: &Value) -> bool {
     value.downcast_object_ref::<Omit>().is_some()
 }
 

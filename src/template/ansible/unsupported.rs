@@ -22,7 +22,7 @@ const SPECIAL_VARIABLES: &[&str] = &[
 const SETTINGS: &[&str] = &["become", "local", "managed", "port", "python_interpreter", "ssh_port", "ssh_user"];
 
 /// Returns whether `name` is a fact or a special variable that Ansible defines automatically.
-pub(super) fn is_fact(name: &str) -> bool {
+pub(crate) fn is_fact(name: &str) -> bool {
     match name.strip_prefix("ansible_") {
         Some(rest) => !SETTINGS.iter().any(|setting| rest.starts_with(setting)),
         None => SPECIAL_VARIABLES.contains(&name),

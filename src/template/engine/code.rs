@@ -59,6 +59,18 @@ impl<'c, 's> Code<'c, 's> {
         self.constant(pc - 1)
     }
 
+    /// Returns whether a branch ends at `pc`, so that its last operand may come from elsewhere.
+    pub(super) fn ends_branch(self, pc: u32) -> bool {
+        use Instruction as I;
+
+        self.iter().any(|(_, instruction)| match *instruction {
+            I::Jump(target) | I::JumpIfFalseOrPop(target) | I::JumpIfTrueOrPop(target) => {
+                target == pc
+            }
+            _ => false,
+        })
+    }
+
     /// Returns operand `index` of the instruction at `pc`, if it is a string literal.
     pub(super) fn find_text_operand(self, pc: u32, index: usize) -> Option<&'c str> {
         self.constant(self.find_operand(pc, index)?)?.as_str()

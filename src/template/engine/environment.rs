@@ -14,10 +14,11 @@ use crate::template::confd;
 use crate::watched::tree::Tree;
 
 /// The template functions that read keys or environment variables.
-const READERS: [&str; 7] = ["confd_resource", "env", "get", "glob", "ls", "node", "tree"];
+pub(super) const READERS: [&str; 7] =
+    ["confd_resource", "env", "get", "glob", "ls", "node", "tree"];
 
 /// The other template functions that oxetcd adds to Jinja, besides those in [`READERS`].
-const HELPERS: [&str; 4] = ["debug", "exists", "fail", "json"];
+pub(super) const HELPERS: [&str; 4] = ["debug", "exists", "fail", "json"];
 
 /// Builds the MiniJinja environment. Its templates read keys from `tree`, and environment variables
 /// from `variables`.

@@ -27,6 +27,8 @@ const KEYWORDS: [&str; 13] = [
     "with",
 ];
 
+pub(super) const COPY_REMEDY: &str = "deliver it with `copy`";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{description}")]
 pub(crate) struct RenderError {
@@ -55,7 +57,7 @@ impl RenderError {
         }
     }
 
-    fn at(name: &str, line: Option<usize>, reason: &str) -> Self {
+    pub(super) fn at(name: &str, line: Option<usize>, reason: &str) -> Self {
         let place = line.map(|line| format!("{line}:")).unwrap_or_default();
         Self {
             line,
@@ -125,7 +127,7 @@ fn describe(source: &str, error: &Error) -> String {
         (kind @ ErrorKind::TooManyArguments, _) if source.contains("**") => kind.to_string(),
         (ErrorKind::SyntaxError, Some(detail)) if may_be_static(source) => {
             format!(
-                "{}; if this is not a template, deliver it with `copy`",
+                "{}; if this is not a template, {COPY_REMEDY}",
                 remove_names(detail)
             )
         }

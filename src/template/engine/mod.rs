@@ -11,6 +11,7 @@
 //! - `code` and `unknown` analyze the bytecode without running it.
 //! - `backend` tests the addresses of a balancer's backends.
 //! - `vars` provides the typed variables.
+//! - `site` runs the templates of a site, whose variables may refer to each other.
 //!
 //! A key's value is data, and is never parsed as a template. The caller limits time and memory, and
 //! supplies a large stack.
@@ -27,6 +28,7 @@ mod probe;
 mod program;
 mod rewrite;
 mod rules;
+pub(super) mod site;
 mod unknown;
 mod vars;
 
@@ -71,6 +73,12 @@ pub(crate) struct Options {
 }
 
 impl Options {
+    /// The options of a site's templates.
+    pub(crate) const SITE: Self = Self {
+        is_ansible: true,
+        is_strict: true,
+    };
+
     /// Returns whether the template uses neither `strict` nor `syntax: ansible`. Such a template
     /// must render exactly as it did in release 0.3.0.
     fn keeps_released_output(self) -> bool {
@@ -99,7 +107,7 @@ pub(crate) struct Input<'a> {
     pub(crate) fuel: Option<u64>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Output {
     pub(crate) text: String,
     /// Warnings of the form `NAME:LINE: MESSAGE`. They never contain a key's value, which may be secret.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use minijinja::machinery::{self, CodeGenerator, Instruction, Instructions};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::Value;
-use minijinja::{AutoEscape, Environment, Error, ErrorKind};
+use minijinja::{AutoEscape, Environment, Error, ErrorKind, State};
 
 use super::super::text::TEXT_BYTES_MAX;
 use super::super::{ansible, source, trace};
@@ -100,8 +100,7 @@ impl<'s> Program<'s> {
         let result = self.evaluate(engine, input, mode);
         // Take this first, because describing an error clears the trace.
         let binary = trace::take_binary();
-        let mut result =
-            result.map_err(|error| RenderError::from_engine(input.name, &self.source.text, &error));
+        let mut result = result.map_err(|error| self.describe(input.name, &error));
         if result.is_ok() {
             self.warn_of_unreached_conditions(input.tree);
         }
@@ -130,11 +129,28 @@ impl<'s> Program<'s> {
     ) -> Result<String, Error> {
         let rewriter = Rewriter {
             mode,
+            checks_conditions: true,
             names: &self.names,
             vars: input.vars,
             tree: input.tree,
             engine,
         };
+        let context = input.vars.to_context(&self.names.read, mode);
+        self.execute(&rewriter, context, |_, text| Ok(text))
+    }
+
+    pub(super) fn describe(&self, name: &str, error: &Error) -> RenderError {
+        RenderError::from_engine(name, &self.source.text, error)
+    }
+
+    /// Runs the template with the variables in `context`, and passes its text to `finish`.
+    pub(super) fn execute<T>(
+        &self,
+        rewriter: &Rewriter<'_, 's>,
+        context: Value,
+        finish: fn(&State<'_, '_>, String) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let Rewriter { mode, engine, .. } = *rewriter;
         let body = rewriter.rewrite(Code(&self.body));
         let blocks = self.blocks.iter();
         let blocks = blocks
@@ -149,7 +165,6 @@ impl<'s> Program<'s> {
         } else {
             AutoEscape::Custom("one line".into())
         };
-        let context = input.vars.to_context(&self.names.read, mode);
         let mut text = String::new();
         let mut output = machinery::make_string_output(&mut text);
         let (_, state) = machinery::eval(engine, &body, context, &blocks, &mut output, escaping)?;
@@ -158,7 +173,7 @@ impl<'s> Program<'s> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(ErrorKind::WriteFailure.into());
         }
-        Ok(text)
+        finish(&state, text)
     }
 
     /// Warns about each `if get('KEY')` where the key holds a string such as `"true"` or `"false"`.

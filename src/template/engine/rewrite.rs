@@ -35,6 +35,9 @@ const UNPROBED_TESTS: [&str; 5] = ["address", "defined", "host", "name", "undefi
 /// The bytecode rewriter, with the context that determines which runtime checks (probes) a template needs.
 pub(super) struct Rewriter<'a, 's> {
     pub(super) mode: Mode,
+    /// Whether conditions get a probe. A site has no text from keys, and MiniJinja's strict mode
+    /// refuses its undefined values.
+    pub(super) checks_conditions: bool,
     pub(super) names: &'a Names<'s>,
     pub(super) vars: &'a Vars,
     pub(super) tree: &'a Tree,
@@ -62,7 +65,9 @@ impl<'s> Rewriter<'_, 's> {
                 self.complete_closure(&mut patch, &uncaptured);
             }
             patch.replace(code, pc, instruction);
-            if let Some(test) = code.find_truth_test(pc) {
+            if self.checks_conditions
+                && let Some(test) = code.find_truth_test(pc)
+            {
                 patch.check_top(Check::Condition(self.describe_condition(code, pc, test)));
             }
 

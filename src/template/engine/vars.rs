@@ -146,7 +146,9 @@ impl Converter<'_> {
             Typed::Date(date) if self.mode.options.is_ansible => {
                 Value::from_object(ansible::Date(date.clone()))
             }
-            Typed::Text(text) | Typed::Date(text) => self.convert_text(text),
+            Typed::Text(text) | Typed::Date(text) | Typed::Template(text) => {
+                self.convert_text(text)
+            }
             Typed::Unusable { line, reason } => {
                 Value::from(findings::explained(self.describe(*line, reason)))
             }

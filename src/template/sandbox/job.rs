@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::template::engine::site::{self, Site};
 use crate::template::engine::{
     self, HostNames, Input, Options, OrderVerdicts, Output, RenderError, SkippedKeys, Vars,
 };
 use crate::template::host::HostFacts;
+use crate::template::site::{SiteInput, VarValue};
 use crate::watched::tree::Tree;
 
 /// The stack size of the thread that renders templates. It is large enough for the deepest nesting
@@ -22,6 +24,8 @@ pub(crate) struct Job {
     pub(crate) templates: Vec<JobTemplate>,
     /// The keys whose values define template variables, as listed in the hook's `vars` setting.
     pub(crate) vars: Vec<String>,
+    /// The inputs of a site's service. Only templates in Ansible's syntax get them.
+    pub(crate) site: Option<SiteInput>,
     pub(crate) host: HostFacts,
     /// The host names of backends that are known not to resolve.
     pub(crate) unresolved: HostNames,
@@ -29,8 +33,7 @@ pub(crate) struct Job {
     pub(crate) task: Task,
 }
 
-/// The operation to perform on each template of a job. Only `Render` reads keys and produces
-/// output.
+/// The operation to perform on each template of a job.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) enum Task {
     #[default]
@@ -39,6 +42,11 @@ pub(crate) enum Task {
     Check,
     /// Compile the template only. Unknown filters, tests and functions are not reported.
     CheckSyntax,
+    /// Find what a site's template uses. The output is JSON.
+    Scan,
+    /// Evaluate a site's settings. The template's text is JSON with the targets and the values, and
+    /// the output is JSON too.
+    Evaluate,
 }
 
 /// A template's source text, with the settings that the child process needs to render it.
@@ -72,8 +80,17 @@ impl Job {
         mut emit: impl FnMut(Output),
     ) -> Result<(), RenderError> {
         let vars = Vars::load(&self.vars, tree, &self.host)?;
+        let load_site = |input| Site::load(input, tree, &self.host, &self.unresolved, fuel);
+        let site = self.site.as_ref().map(load_site).transpose()?;
 
         for template in &self.templates {
+            if let Some(site) = &site
+                && template.options.is_ansible
+            {
+                emit(self.execute_in_site(site, template)?);
+                continue;
+            }
+
             let JobTemplate {
                 name,
                 text,
@@ -81,11 +98,8 @@ impl Job {
                 environment,
             } = template;
             let without_text = |warnings| Output {
-                text: String::new(),
                 warnings,
-                order_verdicts: OrderVerdicts::new(),
-                host_names: HostNames::new(),
-                skipped_keys: SkippedKeys::new(),
+                ..Output::default()
             };
 
             let output = match self.task {
@@ -106,10 +120,35 @@ impl Job {
                     engine::check_syntax(name, text)?;
                     without_text(Vec::new())
                 }
+                Task::Scan | Task::Evaluate => {
+                    return Err(RenderError::new(format!("{name}: it belongs to no site")));
+                }
             };
             emit(output);
         }
         Ok(())
+    }
+
+    fn execute_in_site(
+        &self,
+        site: &Arc<Site>,
+        template: &JobTemplate,
+    ) -> Result<Output, RenderError> {
+        let JobTemplate { name, text, .. } = template;
+        let json = match self.task {
+            Task::Render => return site::render(site, name, text),
+            Task::Check | Task::CheckSyntax | Task::Scan => {
+                serde_json::to_string(&site::scan(site, name, text)?)
+            }
+            Task::Evaluate => serde_json::from_str::<(Vec<String>, Vec<VarValue>)>(text).and_then(
+                |(targets, values)| serde_json::to_string(&site::evaluate(site, &targets, &values)),
+            ),
+        };
+
+        Ok(Output {
+            text: json.map_err(|error| RenderError::new(format!("{name}: {error}")))?,
+            ..Output::default()
+        })
     }
 }
 

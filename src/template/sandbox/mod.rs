@@ -57,6 +57,21 @@ static IS_ENABLED: AtomicBool = AtomicBool::new(false);
 #[derive(Default)]
 struct Pool(Mutex<Vec<Worker>>);
 
+/// A series of synchronous jobs. While it exists, all jobs reuse child processes.
+pub(crate) struct Batch(Arc<Pool>);
+
+impl Default for Batch {
+    fn default() -> Self {
+        Self(Pool::join())
+    }
+}
+
+impl Batch {
+    pub(crate) fn run(&self, job: &Job, tree: &Arc<Tree>) -> Result<Rendering, SandboxError> {
+        self.0.run(job, tree, &mut |_| true)
+    }
+}
+
 /// Makes this program render templates in child processes, with limits on their memory and time.
 ///
 /// Call this first in `main`. Child processes re-execute the same program, and in a child this function never returns.
@@ -69,7 +84,7 @@ pub fn enable_template_sandbox() {
 
 /// Runs a template rendering job synchronously. Unlike `run`, ignores the limit on concurrent jobs.
 pub(crate) fn run_blocking(job: &Job, tree: &Arc<Tree>) -> Result<Rendering, SandboxError> {
-    Pool::default().run(job, tree, &mut |_| true)
+    Batch::default().run(job, tree)
 }
 
 /// Runs a job in a child process, once the limit on concurrent jobs allows it. Dropping the future

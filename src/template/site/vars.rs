@@ -1,0 +1,185 @@
+//! The variables of one service for all of its hosts, and the other inputs of its templates.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::value::{Layer, VarValue};
+use crate::template::engine::RenderError;
+
+const FORMAT: u32 = 1;
+
+/// The content of a service's `vars` key. A target is a host's name, or `@ROLE`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SiteVars {
+    pub(crate) format: u32,
+    pub(crate) defaults: Layer,
+    /// The variables of groups and hosts.
+    pub(crate) layers: Vec<Layer>,
+    pub(crate) overrides: Layer,
+    /// The names of the service's secrets, whose values are in other keys.
+    pub(crate) secrets: BTreeSet<String>,
+    pub(crate) targets: BTreeMap<String, TargetVars>,
+    pub(crate) groups: BTreeMap<String, Vec<String>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TargetVars {
+    /// The positions in `SiteVars::layers`, with the lowest precedence first.
+    pub(crate) layers: Vec<usize>,
+    pub(crate) group_names: Vec<String>,
+}
+
+/// The site's part of a rendering job.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SiteInput {
+    pub(crate) vars_key: String,
+    pub(crate) target: String,
+    /// The key of each secret, by name.
+    pub(crate) secret_keys: BTreeMap<String, String>,
+    /// The instances of each service that templates may pass to `backends`.
+    pub(crate) backends: BTreeMap<String, Vec<Backend>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Backend {
+    /// The name of the instance's host.
+    pub(crate) name: String,
+    pub(crate) endpoint: String,
+}
+
+/// The inputs that a template may need on any host, directly or through variables.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Uses {
+    /// Every name that is looked up, even if it may be a local variable or a function.
+    pub(crate) words: BTreeSet<String>,
+    /// The names that are read, and that the reading template never assigns.
+    pub(crate) reads: BTreeSet<String>,
+    pub(crate) secrets: BTreeSet<String>,
+    pub(crate) backends: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct EvaluateError {
+    pub(crate) target: String,
+    /// The position of the failed value among those that were evaluated.
+    pub(crate) value: usize,
+    /// The variable whose own value has failed. The message names it too.
+    pub(crate) variable: Option<String>,
+    pub(crate) message: String,
+}
+
+/// Returns whether `name` is a built-in variable that no source can replace.
+pub(crate) fn is_reserved(name: &str) -> bool {
+    matches!(
+        name,
+        "group_names" | "groups" | "hostvars" | "inventory_hostname" | "inventory_hostname_short"
+    )
+}
+
+impl Default for SiteVars {
+    fn default() -> Self {
+        Self {
+            format: FORMAT,
+            defaults: Layer::new(),
+            layers: Vec::new(),
+            overrides: Layer::new(),
+            secrets: BTreeSet::new(),
+            targets: BTreeMap::new(),
+            groups: BTreeMap::new(),
+        }
+    }
+}
+
+impl SiteVars {
+    pub(crate) fn from_json(json: &[u8]) -> Result<Self, RenderError> {
+        match serde_json::from_slice::<Self>(json) {
+            Ok(vars) if vars.is_valid() => Ok(vars),
+            Ok(_) | Err(_) => Err(RenderError::new(String::from(
+                "the service's variables: they are damaged, nested too deeply, or of a later release; \
+                 apply the site with this host's release",
+            ))),
+        }
+    }
+
+    pub(crate) fn to_json(&self) -> String {
+        serde_json::to_string(self).expect("all mappings have texts as keys")
+    }
+
+    fn is_valid(&self) -> bool {
+        let mut used = self.targets.values().flat_map(|target| &target.layers);
+        self.format == FORMAT && used.all(|position| *position < self.layers.len())
+    }
+
+    /// Returns the value that the service has on `target`, unless a secret replaces it.
+    pub(crate) fn find(&self, target: &str, name: &str) -> Option<&VarValue> {
+        self.overrides
+            .get(name)
+            .or_else(|| self.find_in_inventory(target, name))
+            .or_else(|| self.defaults.get(name))
+    }
+
+    /// Returns the value that `target` has from its groups or its own files.
+    pub(crate) fn find_in_inventory(&self, target: &str, name: &str) -> Option<&VarValue> {
+        let layers = self.list_layers(target);
+        layers.into_iter().rev().find_map(|layer| layer.get(name))
+    }
+
+    pub(crate) fn list_layers(&self, target: &str) -> Vec<&Layer> {
+        let Some(target) = self.targets.get(target) else {
+            return Vec::new();
+        };
+        let positions = target.layers.iter();
+        positions
+            .filter_map(|position| self.layers.get(*position))
+            .collect()
+    }
+
+    /// Lists the values that `name` may have on some host.
+    pub(crate) fn list_definitions(&self, name: &str) -> Vec<&VarValue> {
+        if let Some(value) = self.overrides.get(name) {
+            return vec![value];
+        }
+        let layers = self.layers.iter().chain([&self.defaults]);
+        layers.filter_map(|layer| layer.get(name)).collect()
+    }
+
+    /// Drops whatever templates with these `words` cannot read on `targets`, so that an edit
+    /// elsewhere in the site leaves the service's keys alone.
+    pub(crate) fn retain_reachable(&mut self, words: &BTreeSet<String>, targets: &[String]) {
+        self.defaults.retain(|name, _| words.contains(name));
+        self.overrides.retain(|name, _| words.contains(name));
+        if words.contains("hostvars") {
+            return;
+        }
+
+        if !words.contains("groups") {
+            self.groups.clear();
+        }
+        self.targets.retain(|name, _| targets.contains(name));
+
+        let mut layers = std::mem::take(&mut self.layers);
+        for layer in &mut layers {
+            layer.retain(|name, _| words.contains(name));
+        }
+
+        let mut new_positions = BTreeMap::new();
+        for target in self.targets.values_mut() {
+            if !words.contains("group_names") {
+                target.group_names.clear();
+            }
+
+            target
+                .layers
+                .retain(|position| !layers[*position].is_empty());
+            for position in &mut target.layers {
+                let old = *position;
+                *position = *new_positions.entry(old).or_insert_with(|| {
+                    self.layers.push(layers[old].clone());
+                    self.layers.len() - 1
+                });
+            }
+        }
+    }
+}

@@ -93,11 +93,10 @@ impl HookTask {
         match self.plan.for_run(&self.directory, &self.state) {
             HookPlan::Events(plan) => run(plan, client, stage, notify, self.print).await,
             HookPlan::State(plan) => {
-                let feed = feeds.subscribe(&client, &plan.watched_subjects());
                 let is_rolling_back = Rc::clone(&self.is_rolling_back);
                 reconcile::run(
                     *plan,
-                    feed,
+                    &feeds,
                     client,
                     stage,
                     notify,

@@ -20,7 +20,7 @@ pub(super) const NEW_FILE_MODE: u32 = 0o644;
 const INHERITED: u32 = 0o755;
 
 const GROUP: u32 = 0o070;
-const OTHERS: u32 = 0o007;
+pub(super) const OTHERS: u32 = 0o007;
 const SEARCH: u32 = 0o111;
 
 /// Returns a warning if `dest` is a symbolic link or has other hard links. `mode` is the template's

@@ -7,6 +7,7 @@
 //! - `schedule` decides when the hook acts.
 //! - `edits` has the digests that reveal edited settings.
 //! - `versions` handles edits to a hook that is defined in a key.
+//! - `site` has what only the hooks of a site do.
 //! - `retirement` stops and prunes what a removed hook has created.
 //! - `commands` supports one-off commands such as `etcdctl hook write`.
 //!
@@ -40,6 +41,7 @@ mod schedule;
 mod secrecy_cache;
 mod service_names;
 mod signature;
+mod site;
 pub(super) mod storage;
 mod undo;
 mod versions;
@@ -64,6 +66,8 @@ pub(crate) use rendering::secrecy::SecretTemplates;
 pub(super) use retirement::Retirement;
 pub(super) use run::{run, to_progress};
 pub(crate) use schedule::Wait;
+pub(crate) use site::instances::to_backend;
+pub(super) use site::leaving::follow_while_leaving;
 pub(crate) use storage::claim::ClaimError;
 pub(crate) use storage::record::request_retry;
 pub(super) use undo::{fetch_last_change, find_undone_since};

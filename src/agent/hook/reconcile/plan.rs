@@ -288,11 +288,21 @@ impl StatePlan {
 
     /// Returns the hook's `check` command, which runs once all new files are at their destinations.
     pub(super) fn hook_check(&self) -> Option<CommandSpec> {
-        let words = self.hook.files.check.as_ref()?;
-        Some(CommandSpec {
-            words: words.iter().map(OsString::from).collect(),
+        Some(self.to_spec(self.hook.files.check.as_ref()?))
+    }
+
+    /// Returns the command for `prepare` or `check`. In a site, a failing line ends a script.
+    pub(super) fn to_spec(&self, words: &[String]) -> CommandSpec {
+        let is_script = matches!(words, [shell, flag, _] if shell == "/bin/sh" && flag == "-c");
+        let mut words = Vec::from_iter(words.iter().map(OsString::from));
+        if is_script && self.hook.site.is_some() {
+            words.insert(1, OsString::from("-e"));
+        }
+
+        CommandSpec {
+            words,
             ..CommandSpec::clone(&self.spec)
-        })
+        }
     }
 
     /// Returns whether one of the hook's input files, such as a template, has changed. `signature`

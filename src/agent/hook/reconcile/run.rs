@@ -13,13 +13,14 @@ use tokio::task::{JoinError, JoinSet};
 use super::commands::once::lock_gate;
 use super::deploy::apply::{Attempt, TrialRecovery};
 use super::deploy::guard::Guard;
-use super::keys::feed::{Feed, FeedState};
+use super::keys::feed::{Feed, FeedState, Feeds};
 use super::output::Signature;
 use super::plan::StatePlan;
 use super::rendering::empty_source::wait_for_sources;
 use super::rendering::latest::HookRenderer;
 use super::rendering::prepare::{Prepared, SourceCheck};
 use super::schedule::Schedule;
+use super::site::balancer::Balancer;
 use super::storage::backup;
 use super::storage::claim::{ClaimError, claim, inherit_pending_command};
 use super::storage::origin::Origin;
@@ -86,15 +87,20 @@ struct Run {
 /// [`RunError::State`] if the state file is in use or cannot be locked.
 pub(in crate::agent::hook) async fn run(
     plan: StatePlan,
-    feed: Rc<Feed>,
+    feeds: &Feeds,
     client: Arc<Client>,
     stage: watch::Receiver<Stage>,
     notify: Rc<Notify>,
     is_rolling_back: Rc<Cell<bool>>,
     print: PrintLine,
 ) -> Result<u8, RunError> {
+    let feed = feeds.subscribe(&client, &plan.watched_subjects());
     notify.update(&plan.name, |status| {
-        status.follower = to_follower(&plan);
+        // An edited balancer stays a follower throughout, or a backend could stop unnoticed.
+        if plan.hook.site.is_none() || plan.list_instance_prefixes(true).is_empty() {
+            status.follower = to_follower(&plan);
+            status.following = None;
+        }
         status.progress = Some(to_progress(&plan));
     });
 
@@ -157,6 +163,7 @@ pub(in crate::agent::hook) async fn run(
     run.find_leftovers();
 
     let attempt = Attempt {
+        balancer: Balancer::start(&run.plan, &run.record, feeds, &client, &run.notify),
         plan: Arc::clone(&run.plan),
         context: hook_variables(&run.plan.name, &client),
         client,
@@ -575,7 +582,9 @@ impl Run {
         // reported progress in that case, because it refers to the old indexes.
         if state.start != self.seen.start && rendered > Some(state.start) {
             self.notify.update(&self.plan.name, |status| {
-                if let Some(follower) = &mut status.follower {
+                if let Some(follower) = &mut status.follower
+                    && status.following.is_none()
+                {
                     follower.applied = 0;
                 }
                 status.progress = Some(to_progress(&self.plan));

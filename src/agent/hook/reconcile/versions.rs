@@ -24,6 +24,7 @@ use crate::agent::hook::v3::Warnings;
 use crate::agent::rollout::evidence::UntriedSteps;
 use crate::client::Client;
 use crate::fleet::rollout::order::HookOrder;
+use crate::fleet::site::layout::instances_prefix;
 
 /// The commands that a host runs for a change of a site's hook.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -138,8 +139,37 @@ impl StatePlan {
             after: self.hook.after.clone(),
             was_after: previous.flat_map(|plan| plan.hook.after.clone()).collect(),
             prunes: self.hook.prunes,
+            backends: self.list_instance_prefixes(true),
             ..HookOrder::default()
         }
+    }
+
+    /// Returns the directories of the instances that this version lists, and perhaps the previous one.
+    pub(super) fn list_instance_prefixes(&self, includes_previous: bool) -> Vec<String> {
+        let mut sites = Vec::from_iter(&self.hook.site);
+        if includes_previous && let Some(previous) = &self.previous {
+            sites.extend(&previous.hook.site);
+        }
+
+        let mut prefixes = Vec::new();
+        for site in sites {
+            prefixes.extend(
+                site.backends
+                    .iter()
+                    .map(|service| instances_prefix(&site.name, service)),
+            );
+        }
+        prefixes.sort();
+        prefixes.dedup();
+        prefixes
+    }
+
+    /// Returns whether a site takes over this hook's files, or returns them to a hand-written hook.
+    pub(super) fn is_adopting(&self, record: &RenderRecord) -> bool {
+        let previous = self
+            .find_previous(record)
+            .and_then(|previous| previous.hook.site_name());
+        self.is_untried(record) && previous != self.hook.site_name()
     }
 
     /// Returns whether an edited hook must now restart to use its new rollout and rollback
@@ -205,6 +235,15 @@ impl StatePlan {
         if self.must_prepare(record) {
             return UntriedSteps::Command;
         }
+
+        let steps = self.compare_with_passed(record);
+        if self.has_stale_announcer(record) {
+            return steps.max(UntriedSteps::Checks);
+        }
+        steps
+    }
+
+    fn compare_with_passed(&self, record: &RenderRecord) -> UntriedSteps {
         if !self.is_untried(record) {
             return UntriedSteps::None;
         }
@@ -221,7 +260,7 @@ impl StatePlan {
             Some(Err(_)) => UntriedSteps::Command,
             // No definition of this hook has succeeded here yet, so force only its checks. Forcing
             // its command could restart a service whose files are already up to date.
-            None if has_checks(&self.hook) => UntriedSteps::Checks,
+            None if has_checks(&self.hook) || self.hook.site.is_some() => UntriedSteps::Checks,
             // The files may be left from an undone attempt whose announcement was refused.
             None if !self.named_services().is_empty() => UntriedSteps::Checks,
             None => UntriedSteps::None,

@@ -138,6 +138,9 @@ pub(crate) struct HookStatus {
     /// through [`HookStatus::to_follower`], which adds the hook's own faults to `is_failing`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) follower: Option<FollowerFacts>,
+    /// Set for a site's balancer, which is a follower despite its `rollout`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) following: Option<Following>,
     /// The keys that a state hook watches, and its progress in applying them. This field omits
     /// current obstacles, such as a lost connection. [`HookStatus::to_progress`] adds them.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -148,6 +151,10 @@ pub(crate) struct HookStatus {
     /// In the status of `hooks-from`, the hooks that were removed after a failure, latest first.
     #[serde(skip)]
     pub(crate) removed_hooks: Vec<RemovedHook>,
+    /// In the status of `hooks-from`, how the files differ that a site last could not overwrite.
+    /// Omitted from the status file, because it may contain secrets.
+    #[serde(skip)]
+    pub(crate) refused_diff: Option<String>,
     #[serde(flatten)]
     pub(crate) notices: Notices,
 }
@@ -169,6 +176,16 @@ pub(crate) struct Hold {
     /// One of the missing keys, for the log. Omitted from the status file, which is world-readable.
     #[serde(skip)]
     pub(super) example: Option<String>,
+}
+
+/// The obstacles to a balancer's following, which is independent of the state of its edits.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Following {
+    /// The reason why the last attempt failed.
+    pub(crate) fault: Option<String>,
+    /// The time at which the balancer lost access to the announcements.
+    pub(crate) cut_off_since: Option<u64>,
 }
 
 /// A series of consecutive failures of a hook, as shown in its status.
@@ -236,7 +253,9 @@ impl HookStatus {
             Self { stopped: true, .. } => Condition::Stopped,
             Self { held: Some(_), .. } => Condition::Held,
             _ if self.is_suspended() => Condition::Held,
-            _ if self.is_failing_source() => Condition::Failing,
+            _ if self.is_failing_source() || self.find_follow_fault().is_some() => {
+                Condition::Failing
+            }
             Self {
                 failing: Some(_), ..
             } => Condition::Failing,
@@ -365,6 +384,10 @@ impl HookStatus {
         if let Some(failing) = &self.failing {
             parts.push(failing.to_string());
         }
+        parts.extend(
+            self.find_follow_fault()
+                .map(|fault| format!("cannot follow its backends: {fault}")),
+        );
         parts.extend(self.describe_delay());
 
         if self.is_rendering() {

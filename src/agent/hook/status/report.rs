@@ -1,6 +1,7 @@
 //! Converts hook statuses to entries in the status report that this host sends to the cluster.
 
 use super::{Condition, HookStatus, Statuses, now};
+use crate::fleet::hook_source::HookSource;
 use crate::fleet::report::{DEAD, FollowerFacts, Item, Items, Level};
 use crate::fleet::rollout::progress::HookProgress;
 
@@ -51,7 +52,7 @@ pub(crate) fn to_items(hooks: &Statuses) -> Items {
             Some(source) if !hook.is_removed(name) => Item {
                 removed_hooks: hook.removed_hooks.clone(),
                 notices: hook.notices.clone(),
-                ..hook.to_source_item(source.clone(), item)
+                ..hook.to_source_item(hook.with_refused_diff(source.clone()), item)
             },
             Some(_) | None => item,
         }
@@ -73,6 +74,17 @@ impl HookStatus {
         let facts = self.follower.clone()?;
         if self.process.is_none() && !self.should_run {
             return None;
+        }
+
+        if let Some(following) = &self.following {
+            let is_cut_off = following
+                .cut_off_since
+                .is_some_and(|since| now >= since + CUT_OFF_MAX);
+            let is_paused = self.is_dead() || self.held.is_some();
+            return Some(FollowerFacts {
+                is_failing: is_paused || is_cut_off || following.fault.is_some(),
+                ..facts
+            });
         }
 
         let has_failed = matches!(
@@ -106,6 +118,17 @@ impl HookStatus {
             progress.inability.clone_from(&self.cut_off_by);
         }
         Some(progress)
+    }
+
+    pub(super) fn find_follow_fault(&self) -> Option<&str> {
+        self.following.as_ref()?.fault.as_deref()
+    }
+
+    fn with_refused_diff(&self, mut source: HookSource) -> HookSource {
+        if let Some(site) = &mut source.site {
+            site.refused_diff.clone_from(&self.refused_diff);
+        }
+        source
     }
 
     fn has_lost_keys(&self, now: u64) -> bool {

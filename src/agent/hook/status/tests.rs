@@ -86,3 +86,16 @@ fn status_files_of_ended_processes_are_not_running() {
     assert_eq!(hooks["ended"].condition(), Condition::NotRunning);
     assert_eq!(hooks.len(), 2);
 }
+
+#[test]
+fn a_balancer_fails_as_a_follower_only_if_it_cannot_follow() {
+    let mut status = hook(|hook| {
+        hook.follower = Some(FollowerFacts::default());
+        hook.following = Some(super::Following::default());
+        hook.rolled_back = Some(String::from("verify: exit 1"));
+    });
+    assert!(!status.to_follower(0).expect("a follower").is_failing);
+
+    status.following.get_or_insert_default().fault = Some(String::from("check: exit 1"));
+    assert!(status.to_follower(0).expect("a follower").is_failing);
+}

@@ -5,6 +5,7 @@ mod file;
 mod ledger;
 mod queue;
 mod relist;
+mod site;
 mod state;
 
 use std::sync::Arc;

@@ -175,6 +175,7 @@ async fn try_write(
         written: Vec::new(),
         output: OutputTail::default(),
         recovery: TrialRecovery::default(),
+        balancer: None,
     };
 
     if plan.must_prepare(&attempt.record) {

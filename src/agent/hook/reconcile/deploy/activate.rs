@@ -209,7 +209,7 @@ impl Attempt {
         if !activation.terms.is_rollback {
             activation
                 .observer
-                .expect_services(self.plan.named_services())
+                .expect_services(&self.plan.list_arriving_services())
                 .await;
         }
 
@@ -317,6 +317,7 @@ impl Attempt {
     /// when the caller must replace the files (`TurnAction::Replace`).
     async fn drive(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
         loop {
+            Box::pin(self.run_site_steps(activation)).await?;
             let action = activation.decide(&self.plan, &self.record).await;
             self.log_delay(activation);
             if activation.is_after_command() && !activation.turn.is_withholding() {
@@ -348,6 +349,20 @@ impl Attempt {
                 TurnAction::Wait => self.wait_for_process(activation).await,
             }
         }
+    }
+
+    /// Starts a site's announcer right after the command, and follows between the runs of `verify`.
+    async fn run_site_steps(&mut self, activation: &mut Activation) -> Result<(), ApplyError> {
+        if !activation.turn.has_run_command() || activation.process.is_running() {
+            return Ok(());
+        }
+
+        activation.service_lock = None;
+        if activation.turn.phase() == TurnPhase::Command {
+            self.load_announcer().await?;
+        }
+        self.follow_backends().await;
+        Ok(())
     }
 
     /// Waits up to one polling interval for the command or `verify` to end, and passes its outcome

@@ -20,6 +20,8 @@ use crate::agent::hook::reconcile::output::{
 use crate::agent::hook::reconcile::owned_units::{list_owned_units, unload_pruned};
 use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
 use crate::agent::hook::reconcile::rendering::prepare::{PrepareError, Prepared};
+use crate::agent::hook::reconcile::site::balancer::{Balancer, Installed};
+use crate::agent::hook::reconcile::site::inputs::BalancerInputs;
 use crate::agent::hook::reconcile::storage::backup;
 use crate::agent::hook::reconcile::storage::good::FileSet;
 use crate::agent::hook::reconcile::storage::owned::OwnedPaths;
@@ -49,6 +51,8 @@ pub(crate) struct Attempt {
     /// The output of the last command.
     pub(crate) output: OutputTail,
     pub(crate) recovery: TrialRecovery,
+    /// The state of following, if the hook lists the instances of a site's services.
+    pub(crate) balancer: Option<Balancer>,
 }
 
 /// In-memory state that a hook keeps between attempts, to recover from a failed change. It includes
@@ -94,6 +98,9 @@ pub(crate) struct Change {
     pub(crate) new: Vec<NewFile>,
     /// A log line for each file whose content changes.
     lines: Vec<String>,
+    /// Whether the service must load a changed path. A site's announcers are no part of the service.
+    alters_service: bool,
+    inputs: Option<Arc<BalancerInputs>>,
     /// Whether the hook's command runs even if no file or key has changed.
     pub(crate) is_forced: bool,
     /// The rendered files that are not written, because another program has edited them on disk and
@@ -127,7 +134,12 @@ impl Change {
     }
 
     pub(crate) fn needs_command(&self) -> bool {
-        self.is_forced || self.has_key_changes || !self.lines.is_empty()
+        self.is_forced || self.has_key_changes || self.alters_service
+    }
+
+    /// Returns whether the content of any path changes.
+    pub(crate) fn has_new_content(&self) -> bool {
+        !self.lines.is_empty()
     }
 }
 
@@ -149,6 +161,11 @@ pub(crate) enum ApplyError {
     Check(String, Outcome),
     #[error("the check of the new files {0}; restored the old files, and ran no command")]
     HookCheck(Outcome),
+    /// A site would replace a file that no hook has written. `diff` may contain secrets.
+    #[error(
+        "{path} differs, and the site has not written it; see `etcdctl site diff`, or set `overwrite: true`"
+    )]
+    Foreign { path: PathBuf, diff: String },
     #[error("prepare {0}; no file was replaced")]
     PrepareCommand(Outcome),
     #[error("{0}, although prepare has succeeded; create it there, or correct `owner`")]
@@ -210,7 +227,7 @@ impl ApplyError {
                 format!("check: {}", outcome.summary())
             }
             Self::PrepareCommand(outcome) => format!("prepare: {}", outcome.summary()),
-            Self::MissingOwner(_) | Self::NewOwner => self.to_string(),
+            Self::Foreign { .. } | Self::MissingOwner(_) | Self::NewOwner => self.to_string(),
             Self::Command(_, outcome) => outcome.summary(),
             Self::Verify(_, outcome) => format!("verify: {}", outcome.summary()),
             Self::Interrupted => String::from("interrupted"),
@@ -227,6 +244,7 @@ impl ApplyError {
             Self::Verify(..) | Self::Superseded => ("verify", true),
             Self::PrepareCommand(_) => ("prepare", true),
             Self::MissingOwner(_) | Self::NewOwner => ("prepare", false),
+            Self::Foreign { .. } => ("check", false),
             Self::Relapse(..) => ("hold", true),
             Self::Return(_) => ("return", false),
             Self::Postponed(_) => ("withdraw", false),
@@ -271,6 +289,7 @@ impl ApplyError {
             | Self::Write(_)
             | Self::Held(_)
             | Self::Record(..)
+            | Self::Foreign { .. }
             | Self::MissingOwner(_)
             | Self::NewOwner
             | Self::Return(_)
@@ -293,6 +312,7 @@ impl Attempt {
             is_missing,
             is_partial,
             removals,
+            inputs,
             ..
         } = prepared;
 
@@ -339,9 +359,9 @@ impl Attempt {
         });
         Ok(Change {
             lines: lines.collect(),
-            obsolete_units: list_owned_units(&Vec::from_iter(
-                pruned.difference(&restored).cloned(),
-            )),
+            alters_service: self.alters_service(&changed, &new),
+            inputs,
+            obsolete_units: self.list_obsolete_units(&pruned, &restored, &changed),
             index,
             tree,
             is_forced: false,
@@ -356,6 +376,32 @@ impl Attempt {
             service_lock: None,
             deferred: None,
         })
+    }
+
+    fn alters_service(&self, changed: &[&Path], new: &[NewFile]) -> bool {
+        let is_of_service = |dest: &Path| !self.plan.is_announcer_file(&self.record, dest);
+
+        // An adoption has no earlier settings to compare, so a new mode or owner shows only here.
+        if self.plan.is_adopting(&self.record) {
+            return new.iter().any(|file| is_of_service(&file.dest));
+        }
+        changed.iter().copied().any(is_of_service)
+    }
+
+    fn list_obsolete_units(
+        &self,
+        pruned: &BTreeSet<PathBuf>,
+        restored: &BTreeSet<PathBuf>,
+        changed: &[&Path],
+    ) -> Vec<String> {
+        let mut removed = Vec::from_iter(pruned.difference(restored).cloned());
+        for dest in changed {
+            if self.plan.is_announcer_file(&self.record, dest) && self.plan.hook.wants_absent(dest)
+            {
+                removed.push(dest.to_path_buf());
+            }
+        }
+        list_owned_units(&removed)
     }
 
     fn describe_removal(&self, dest: &Path) -> String {
@@ -386,6 +432,7 @@ impl Attempt {
         // On an error, undo the edits that `begin_replacing` made to `self.record`. The new files
         // were never committed, so the record must not show an unfinished change to roll back.
         let new = new.inspect_err(|_| self.record = before)?;
+        self.note_installed(Installed::Unusable);
         Box::pin(self.stop_units(&change.obsolete_units)).await?;
 
         match change.installed.take() {
@@ -404,6 +451,7 @@ impl Attempt {
 
         self.written = std::mem::take(&mut change.lines);
         self.record.files = std::mem::take(&mut change.digests);
+        self.note_installed(Installed::OnTrial(change.inputs.clone()));
         Ok(())
     }
 
@@ -457,6 +505,7 @@ impl Attempt {
     /// Waits until the change's files are durable, and then records the change as applied.
     pub(crate) async fn finish(&mut self, mut change: Change) -> Result<(), ApplyError> {
         change.wait_until_durable().await?;
+        self.pass_in_site(change.index, change.inputs.take()).await;
 
         let cluster = self
             .context

@@ -1,6 +1,5 @@
 //! Checks new files. A template's check runs before its file is installed, and the hook's check runs with all files in place.
 
-use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -119,7 +118,7 @@ impl Attempt {
             return Ok(());
         }
 
-        change.service_lock = self.lock_service(&check.words).await?;
+        change.service_lock = self.lock_service().await?;
 
         let plan = Arc::clone(&self.plan);
         let new = std::mem::take(&mut change.new);
@@ -146,7 +145,11 @@ impl Attempt {
     ///
     /// New files are installed before they are checked. Without the lock, another hook could make
     /// that program load the unchecked files.
-    async fn lock_service(&self, check: &[OsString]) -> Result<Option<Lock>, ApplyError> {
+    pub(crate) async fn lock_service(&self) -> Result<Option<Lock>, ApplyError> {
+        let Some(check) = &self.plan.hook.files.check else {
+            return Ok(None);
+        };
+
         let program = digest([find_program(check).as_bytes()]);
         let path = self
             .plan
@@ -176,10 +179,10 @@ impl Attempt {
 
 /// Returns the file name of the program that a command runs. For a shell command line, uses the
 /// line's first word.
-fn find_program(words: &[OsString]) -> &str {
+fn find_program(words: &[String]) -> &str {
     let start = match words {
-        [shell, flag, line] if shell == "/bin/sh" && flag == "-c" => line.to_str(),
-        _ => words.first().and_then(|program| program.to_str()),
+        [shell, flag, line] if shell == "/bin/sh" && flag == "-c" => Some(line),
+        _ => words.first(),
     };
 
     let path = start.and_then(|text| text.split_whitespace().next());

@@ -54,6 +54,22 @@ impl TurnProcess {
         })
     }
 
+    /// Runs the hook's command outside a turn, and enforces its timeout.
+    pub(crate) async fn run_command(attempt: &Attempt) -> Outcome {
+        let limit = attempt.plan.spec.timeout;
+        let mut process = Self::start_command(attempt);
+
+        loop {
+            if limit.is_some_and(|limit| process.started_at.elapsed() >= limit) {
+                process.time_out();
+            }
+            let stage = *attempt.stage.borrow();
+            if let Some(outcome) = process.wait(stage).await {
+                return outcome;
+            }
+        }
+    }
+
     pub(crate) fn start(attempt: &Attempt, spec: &CommandSpec) -> Self {
         Self::spawn(spec, |spec, stage| {
             command::run(spec, attempt.begin_input(), stage)

@@ -8,6 +8,7 @@ use crate::agent::hook::reconcile::output::{
     Content, Difference, NewFile, Operation, Rendered, Staging, WriteError, directory, to_digests,
 };
 use crate::agent::hook::reconcile::plan::{FilePlan, StatePlan};
+use crate::agent::hook::reconcile::site::modes::apply_default_modes;
 use crate::agent::hook::reconcile::storage::backup;
 use crate::agent::hook::reconcile::storage::claim::check_tree_path;
 use crate::agent::hook::reconcile::storage::drift::is_left_alone;
@@ -40,6 +41,7 @@ pub(crate) fn stage(
     // Restore the old files first, in case an earlier attempt failed to put them back.
     restore_old_files(plan)?;
     plan.create_directories()?;
+    apply_default_modes(plan, record, &mut paths);
 
     let mut staged = StagedPaths::default();
     let mut restorations = Vec::new();

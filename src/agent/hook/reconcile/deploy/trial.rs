@@ -7,6 +7,7 @@ use super::stage::save_old_files;
 use crate::agent::hook::environment::hook_variables;
 use crate::agent::hook::reconcile::output::{Content, Rendered, open_file, to_digests};
 use crate::agent::hook::reconcile::rendering::prepare::Prepared;
+use crate::agent::hook::reconcile::site::balancer::Installed;
 use crate::agent::hook::reconcile::storage::drift::is_left_alone;
 use crate::agent::hook::reconcile::storage::good::FileSet;
 use crate::agent::hook::reconcile::storage::owned::OwnedPaths;
@@ -80,7 +81,7 @@ impl Attempt {
         self.refresh_context();
         let state = prepared.state.clone();
         let mut change = self.write_and_check(prepared).await?;
-        if change.needs_command() {
+        if change.needs_command() || change.has_new_content() {
             // A file now differs from `prepared`, although it matched a moment ago, so another
             // program must have edited it. Do not mark `prepared` as applied. The hook will detect
             // the edit the next time that it checks its files.
@@ -208,7 +209,10 @@ impl Attempt {
             } else {
                 self.load_good_files().await.unwrap_or_default()
             };
-            files.follow(previous, state);
+            // A balancer keeps no older files, because they list instances that may be gone.
+            if self.balancer.is_none() {
+                files.follow(previous, state);
+            }
         }
         Ok(Some(files))
     }
@@ -295,6 +299,7 @@ impl Attempt {
         .await?;
 
         self.record.files.extend(digests);
+        self.note_installed(Installed::Passed);
         let plan = Arc::clone(&self.plan);
         let record = self.record.clone();
         // Ignore an error here too. The hook's next start repeats the update.
@@ -328,6 +333,15 @@ impl Attempt {
     /// members' URLs, which may have changed.
     pub(crate) fn refresh_context(&mut self) {
         self.context = hook_variables(&self.plan.name, &self.client);
+
+        if self.plan.hook.site.is_some()
+            && let Some(address) = self.plan.host.facts().address
+        {
+            self.record.site.address = Some(address);
+        }
+        if let Some(address) = &self.record.site.address {
+            self.context.push(("ETCD_HOST_ADDRESS", address.clone()));
+        }
     }
 
     pub(crate) fn print_lines(&mut self) {

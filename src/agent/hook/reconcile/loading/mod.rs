@@ -21,6 +21,7 @@ pub(super) use self::units::{UNIT_DIRECTORIES, UnitFiles};
 use super::plan::StatePlan;
 use crate::agent::hook::command::{self, CommandSpec, Input, Outcome};
 use crate::agent::hook::shutdown::Stage;
+use crate::agent::unit::run_systemctl;
 use crate::host::stderr;
 
 /// The directory that exists only if systemd has booted the host.
@@ -52,6 +53,15 @@ pub(super) async fn run_command(
     let dests: Vec<PathBuf> = plan.files.iter().map(|file| file.dest.clone()).collect();
     let preparing = async {
         let unread = plan.unit_files.load(&dests, &words).await;
+        if let Some(unit) = plan
+            .hook
+            .site
+            .as_ref()
+            .and_then(|site| site.unit.as_deref())
+        {
+            // Clear the start limit, which would block a rollback. This fails for an unloaded unit.
+            run_systemctl(&["reset-failed", "--", unit]).await;
+        }
         (unread, ReloadWatch::start_all(&dests, &words).await)
     };
     let Some((unread, reloads)) = unless_terminated(preparing, stage.clone()).await else {

@@ -11,9 +11,12 @@ use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::hook::reconcile::keys::tree::Tree;
 use crate::agent::hook::reconcile::output::{Rendered, Signature};
 use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::site::inputs::BalancerInputs;
+use crate::agent::hook::reconcile::site::instances::to_backends;
 use crate::agent::hook::reconcile::storage::claim::ClaimError;
 use crate::agent::hook::reconcile::storage::origin::find_hold;
 use crate::agent::hook::reconcile::storage::owned::Removals;
+use crate::agent::hook::reconcile::storage::record::RenderRecord;
 use crate::agent::hook::status::Hold;
 use crate::client::{Client, RecordError};
 use crate::fleet::hook_keys::SOURCE_NAME;
@@ -61,6 +64,8 @@ pub(crate) struct Prepared {
     /// The result of checking the hook file and its templates for edits. Set only for a hook with
     /// `rollout`.
     pub(crate) sources: SourceCheck,
+    /// What a balancer needs to render these files with other instances.
+    pub(crate) inputs: Option<Arc<BalancerInputs>>,
 }
 
 /// The result of rereading a hook's file and keys. `etcdctl rollout wait` requests this, to confirm
@@ -141,6 +146,8 @@ impl Prepared {
             plan.digest_values(tree)
         };
         let digest = match &files {
+            // A change of the instances is no edit, so a balancer's keys identify its version.
+            _ if !plan.hook.backends().is_empty() => digest([to_state(plan, tree).as_bytes()]),
             Ok(_) if !plan.has_templates() => tree_digest.clone(),
             Ok(files) => digest_paths(plan, files),
             Err(error) => digest([error.to_string().as_bytes()]),
@@ -165,6 +172,7 @@ impl Prepared {
             digest,
             signature,
             sources: SourceCheck::default(),
+            inputs: BalancerInputs::capture(plan, tree).map(Arc::new),
         }
     }
 }
@@ -193,7 +201,14 @@ async fn try_prepare(
 ) -> Result<Prepared, JoinError> {
     let (signature, job) = run_off_thread(plan, tree, |plan, tree| {
         let signature = plan.signature();
-        let job = Templates::from_plan(plan).to_job(tree, plan.host.facts());
+        let mut job = Templates::from_plan(plan).to_job(tree, plan.host.facts());
+        if let Ok(Job {
+            site: Some(site), ..
+        }) = &mut job
+            && !plan.hook.backends().is_empty()
+        {
+            site.backends = to_backends(&RenderRecord::peek(&plan.state).site.backends);
+        }
         (signature, job)
     })
     .await?;
@@ -293,7 +308,7 @@ pub(crate) async fn look_up_host(
         .flatten()
         .any(|template| has_host_read(&template.text));
 
-    if has_host_vars || reads_host {
+    if has_host_vars || reads_host || plan.hook.site.is_some() {
         plan.host.refresh(client).await?;
     }
     Ok(())

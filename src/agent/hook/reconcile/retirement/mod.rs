@@ -78,6 +78,7 @@ impl Retirement {
             digest: String::new(),
             signature: Signature::new(),
             sources: SourceCheck::default(),
+            inputs: None,
             removals: Default::default(),
         };
         target.removals.undone_since = undone_since;
@@ -93,6 +94,7 @@ impl Retirement {
             written: Vec::new(),
             output: OutputTail::default(),
             recovery: TrialRecovery::default(),
+            balancer: None,
         };
         Ok(Self {
             attempt,

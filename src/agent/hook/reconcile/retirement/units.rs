@@ -62,7 +62,10 @@ impl Attempt {
         Ok(())
     }
 
-    pub(super) async fn call_systemctl(&self, arguments: &[&str]) -> Result<(), ApplyError> {
+    pub(in crate::agent::hook::reconcile) async fn call_systemctl(
+        &self,
+        arguments: &[&str],
+    ) -> Result<(), ApplyError> {
         let outcome = self.execute(to_systemctl(arguments)).await;
         if outcome.is_success() {
             return Ok(());

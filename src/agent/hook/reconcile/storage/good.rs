@@ -203,6 +203,20 @@ impl FileSet {
         self.files.retain(|dest, _| !dests.contains(dest));
     }
 
+    /// Replaces the content of `files` in the saved set, and leaves its other paths as they are.
+    pub(crate) fn save_contents(plan: &StatePlan, files: &[Rendered]) -> Result<(), WriteError> {
+        let path = plan.good_path();
+        let mut set = match fs::read(&path).and_then(|bytes| Self::parse(&bytes)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+            read => read.map_err(|error| WriteError::reading(&path, error))?,
+        };
+
+        for file in files {
+            set.set_content(file);
+        }
+        set.save(plan)
+    }
+
     /// Excludes files from the rollback if another program has edited them, so that the edits are
     /// preserved. Applies only to a hook with `drift: report`.
     pub(crate) fn without_edited(mut self, plan: &StatePlan, record: &RenderRecord) -> Self {

@@ -1,6 +1,6 @@
 //! Stores what a state hook must remember across restarts.
 //!
-//! - `record` is the state file, which says what was last applied.
+//! - `record` is the state file, which says what was last applied. `site` is its part for sites.
 //! - `origin` records which cluster the keys came from.
 //! - `registration` records which rollout the hook has joined.
 //! - `backup`, `good` and `unchecked` keep earlier versions of the rendered files.
@@ -18,4 +18,5 @@ pub(crate) mod origin;
 pub(crate) mod owned;
 pub(crate) mod record;
 pub(crate) mod registration;
+pub(crate) mod site;
 pub(crate) mod unchecked;

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use super::site::SiteRecord;
 use crate::agent::hook::event::state::{Lock, StateError, replace_file};
 use crate::agent::hook::reconcile::plan::{RETRY, StatePlan};
 use crate::agent::hook::schema::directory::check_private_file;
@@ -80,6 +81,8 @@ pub(crate) struct RenderRecord {
     /// than 0.4.0 ignore this field.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) hook: Option<KeySource>,
+    #[serde(skip_serializing_if = "SiteRecord::is_empty")]
+    pub(crate) site: SiteRecord,
     /// Whether the hook had succeeded with a different `key` setting before this record was reset.
     /// If so, the next run does not count as the hook's first.
     #[serde(skip)]
@@ -274,6 +277,7 @@ impl RecordFile {
                 had_other_key: !record.has_never_passed(),
                 services: record.services,
                 preparation: record.preparation,
+                site: record.site,
                 format: record.format,
                 key: String::from(key),
                 is_command_pending: record.is_command_pending,

@@ -13,6 +13,7 @@ mod prepare;
 mod progress;
 mod repair;
 mod show;
+mod site;
 mod steps;
 mod trials;
 mod turn;
@@ -31,6 +32,7 @@ use crate::agent::hook::notify::Notify;
 use crate::agent::hook::reconcile::keys::feed::FeedState;
 use crate::agent::hook::reconcile::output::Signature;
 use crate::agent::hook::reconcile::rendering::prepare::Prepared;
+use crate::agent::hook::reconcile::site::balancer::Balancer;
 use crate::agent::hook::reconcile::storage::drift::DriftDetector;
 use crate::agent::hook::reconcile::storage::registration::Registration;
 use crate::agent::hook::status::{self, HookStatus};
@@ -135,6 +137,7 @@ impl Guard {
 
         loop {
             Box::pin(self.catch_up(&mut targets)).await;
+            Box::pin(self.follow_backends()).await;
             Box::pin(self.keep_order()).await;
             let facts = self.gather_facts(&feed.borrow_and_update(), *stage.borrow_and_update());
             let task = self.deployer.next(&facts, Instant::now());
@@ -162,8 +165,10 @@ impl Guard {
 
                 Task::Wait(until) => {
                     let until = self.prepare_wait(until).await;
+                    let backends = Balancer::wait(self.find_following());
                     tokio::select! {
                         () = self.wait_for_queue_status(until) => {}
+                        () = backends => {}
                         Ok(()) = targets.changed() => targets.mark_changed(),
                         Ok(()) = feed.changed(), if self.prepared.is_none() => {}
                         Ok(()) = stage.changed() => {}
@@ -235,6 +240,11 @@ impl Guard {
     /// - Otherwise, if the cluster was replaced by one that lacks the hook's keys, `latest` is
     ///   discarded.
     fn accept(&mut self, latest: Prepared) {
+        // The rendering has looked up the host's address, which a site's probe needs.
+        if self.attempt.plan.hook.site.is_some() {
+            self.attempt.refresh_context();
+        }
+
         self.turn.sources.clone_from(&latest.sources);
         self.is_held = latest.hold.is_some();
 
@@ -256,6 +266,9 @@ impl Guard {
             self.deployer.hold();
         }
 
+        if let Some(prepared) = &mut self.prepared {
+            self.attempt.refresh_backends(prepared).await;
+        }
         let Some(prepared) = self.prepared.clone() else {
             return;
         };

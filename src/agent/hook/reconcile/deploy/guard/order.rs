@@ -67,7 +67,16 @@ impl Guard {
         let was_deferred = self.order.clearance.removal_wait.is_some();
         if self.order.subject != subject || is_poll_due {
             let query = self.to_query(prepared);
-            let clearance = self.fetch_clearance(&query).await;
+            let mut clearance = self.fetch_clearance(&query).await;
+            if clearance.wait.is_none()
+                && let Some(reason) = self.attempt.find_backend_wait()
+            {
+                clearance.wait = Some(OrderWait {
+                    index: query.index,
+                    reason,
+                    ..OrderWait::default()
+                });
+            }
             self.note_clearance(&query, clearance);
             self.order.subject = subject;
         }
@@ -115,6 +124,7 @@ impl Guard {
         order.owes_removals = self.order.owes_removals;
         if !plan.is_untried(&self.attempt.record) && !order.owes_removals {
             order.was_after.clear();
+            order.backends = plan.list_instance_prefixes(false);
         }
 
         // A follower cannot confirm a withdrawal while its change is stuck. Do not count other waits,

@@ -1,13 +1,12 @@
 //! Runs the hook's `prepare`, which precedes all checks, writes and withdrawals of a change.
 
-use std::ffi::OsString;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 
 use super::Guard;
-use crate::agent::hook::command::{self, CommandSpec};
+use crate::agent::hook::command;
 use crate::agent::hook::event::state::{Lock, StateError};
 use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::agent::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
@@ -140,16 +139,7 @@ impl Attempt {
     async fn execute_prepare(&self) -> Result<(), ApplyError> {
         let _lock = self.lock_prepare().await?;
         let plan = &self.plan;
-        let spec = CommandSpec {
-            words: plan
-                .hook
-                .prepare
-                .iter()
-                .flatten()
-                .map(OsString::from)
-                .collect(),
-            ..CommandSpec::clone(&plan.spec)
-        };
+        let spec = plan.to_spec(plan.hook.prepare.as_deref().unwrap_or_default());
         let mut input = self.begin_input();
         input.unit = unconfined::choose_unit(&plan.name, &plan.state);
 

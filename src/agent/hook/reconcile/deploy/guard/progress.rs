@@ -21,6 +21,9 @@ impl Guard {
         self.update(|status| {
             if let Some(progress) = &mut status.progress {
                 change(progress);
+                if self.attempt.plan.hook.site.is_some() {
+                    progress.acted_at = Some(self.attempt.record.site.acted_at);
+                }
             }
         });
     }

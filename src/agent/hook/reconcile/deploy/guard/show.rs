@@ -70,7 +70,7 @@ impl Guard {
 
         self.show_progress();
         self.show_order();
-        if self.deployer.machine().status() == Status::UpToDate {
+        if self.deployer.machine().status() == Status::UpToDate && self.attempt.balancer.is_none() {
             self.confirm_applied();
         }
 

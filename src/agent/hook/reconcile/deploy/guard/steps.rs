@@ -1,6 +1,7 @@
 //! Carries out the steps of a trial, in the order that the deployer chooses.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Guard;
 use crate::agent::hook::reconcile::deploy::activate::{Activation, TrialTerms};
@@ -8,6 +9,7 @@ use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Change};
 use crate::agent::hook::reconcile::storage::good::FileSet;
 use crate::agent::hook::status;
 use crate::agent::rollout::deployer::{Step, Trial, TrialKind};
+use crate::agent::rollout::evidence::UntriedSteps;
 
 /// The intermediate results of the steps. Dropping it discards the files that are not yet in place.
 #[derive(Default)]
@@ -69,6 +71,8 @@ impl Guard {
         trial: &mut Trial,
         work: &mut Work,
     ) -> Result<(), ApplyError> {
+        Box::pin(self.precede_in_site(step)).await?;
+
         let attempt = &mut self.attempt;
         match step {
             Step::NoteServices => self.note_services(trial.terms.must_withdraw).await?,
@@ -94,6 +98,9 @@ impl Guard {
                 let terms = self.to_terms(trial);
                 let withdrawing = self.attempt.withdraw(&terms, trial.terms.is_resumed);
                 work.activation = Some(withdrawing.await?);
+            }
+            Step::Replace if trial.kind == TrialKind::Checks => {
+                Box::pin(self.replace_after_checks(trial, work)).await?
             }
             Step::Replace => self.replace(work).await?,
             Step::Activate => self.activate(trial, work).await?,
@@ -127,10 +134,15 @@ impl Guard {
         attempt.recovery.proven = None;
         attempt.save_good_files().await?;
         let change = attempt.check_version(prepared).await?;
+        attempt.forget_ending_announcements(&change.obsolete_units);
 
         let found = &mut trial.findings;
         found.untried = attempt.plan.find_untried_steps(&attempt.record);
         found.has_changes = change.needs_command();
+        if change.has_new_content() && !found.has_changes {
+            // Only the files of announcers change.
+            found.untried = found.untried.max(UntriedSteps::Checks);
+        }
         found.was_interrupted = holding.as_ref() == Some(&digest) && change.new.is_empty();
         found.has_checked_all = attempt.has_checked_every_file(&change);
         Ok(Staged {
@@ -155,6 +167,40 @@ impl Guard {
             activation.service_lock = service_lock;
         }
         Ok(())
+    }
+
+    /// Installs what needs no command. A site's announcer changes only now, so that a wrong health
+    /// check never withdraws a working instance.
+    async fn replace_after_checks(
+        &mut self,
+        trial: &mut Trial,
+        work: &mut Work,
+    ) -> Result<(), ApplyError> {
+        // A balancer may have followed its backends since the files were staged.
+        if self.attempt.balancer.is_some() {
+            work.staged = None;
+            self.refresh_edit().await?;
+            work.staged = Some(self.stage(trial).await?);
+            if trial.findings.has_changes {
+                return Err(ApplyError::Postponed(String::from(
+                    "the files have changed during the checks",
+                )));
+            }
+        }
+
+        self.replace(work).await?;
+        if !self.attempt.plan.has_stale_announcer(&self.attempt.record) {
+            return Ok(());
+        }
+
+        // Keep the turn until the instance is announced again.
+        self.attempt.load_announcer().await?;
+        let terms = TrialTerms {
+            hold: Duration::ZERO,
+            ..self.to_terms(trial)
+        };
+        work.activation = Some(self.attempt.withdraw(&terms, true).await?);
+        self.activate(trial, work).await
     }
 
     async fn activate(&mut self, trial: &mut Trial, work: &mut Work) -> Result<(), ApplyError> {
@@ -182,7 +228,12 @@ impl Guard {
             self.attempt.record.preparation.note_pass(command);
         }
 
-        let staged = work.staged.take().expect("the files are staged first");
+        let mut staged = work.staged.take().expect("the files are staged first");
+        if self.attempt.balancer.is_some() {
+            // The files may list other instances than when they were installed.
+            staged.files = self.attempt.capture(&staged.change, &staged.state).await?;
+        }
+
         match self.attempt.pass(staged.change, staged.files).await {
             // If the hook's state cannot be saved, log a warning instead of failing the change. The
             // service is healthy, and the save is retried later.

@@ -61,6 +61,9 @@ pub(crate) struct OwnedPaths {
     /// The cluster of the last rendering that was staged.
     cluster: Option<String>,
     paths: BTreeMap<PathBuf, OwnedPath>,
+    /// Whether the hook of a site has used this record last.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_of_site: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -213,6 +216,7 @@ impl OwnedPaths {
         wanted: &[Rendered],
         removals: &Removals,
     ) -> BTreeSet<PathBuf> {
+        self.release_superseded(plan);
         let removed = self.list_removals(plan, wanted, removals);
         let due = self.list_removals(plan, wanted, &removals.to_immediate());
         let has_other_history = self.has_other_history(removals, record);
@@ -307,6 +311,7 @@ impl OwnedPaths {
 
     /// Brings the record up to date when the hook has started and claimed its destinations.
     pub(crate) fn resume(&mut self, plan: &StatePlan, record: &RenderRecord) {
+        self.release_superseded(plan);
         self.forget_reverted(record);
         if !plan.prunes() {
             return;
@@ -319,6 +324,38 @@ impl OwnedPaths {
                 path.named_at_ms = path.named_at_ms.max(now_ms);
             }
         }
+    }
+
+    /// Keeps a site from pruning the other paths of the hand-written hook that it supersedes.
+    fn release_superseded(&mut self, plan: &StatePlan) {
+        let was_of_site = std::mem::replace(&mut self.is_of_site, plan.hook.site.is_some());
+        if was_of_site || !self.is_of_site {
+            return;
+        }
+
+        for (dest, path) in &mut self.paths {
+            if plan.find_item(dest).is_none() {
+                path.state = PathState::Spared;
+            }
+        }
+    }
+
+    /// Returns those of `paths` that no hook of this host manages or has created.
+    pub(crate) fn select_foreign<'p>(state: &Path, paths: &'p [Rendered]) -> Vec<&'p Rendered> {
+        let own = Self::peek(state);
+        let neighbors = Neighbors::read(state);
+
+        let is_foreign = |path: &&Rendered| {
+            let records = [
+                own.paths.get(&path.dest),
+                neighbors.find(&resolve(&path.dest)),
+            ];
+            !records
+                .into_iter()
+                .flatten()
+                .any(|record| record.state == PathState::Named || record.created.is_some())
+        };
+        paths.iter().filter(is_foreign).collect()
     }
 
     /// Unmarks the paths whose creation was reverted, because a later file there is foreign.

@@ -39,6 +39,10 @@ impl Neighbors {
         }
     }
 
+    pub(super) fn find(&self, resolved: &Path) -> Option<&OwnedPath> {
+        self.paths.get(resolved)
+    }
+
     /// Returns whether `path` has moved to another hook, even one that has not run yet.
     pub(super) fn have_taken(&self, path: &OwnedPath) -> bool {
         let other = self.paths.get(&path.resolved);

@@ -1,0 +1,94 @@
+//! Fits the steps that only a site's hook has between the guard's tasks and the steps of a trial.
+
+use super::Guard;
+use crate::agent::hook::reconcile::deploy::apply::ApplyError;
+use crate::agent::hook::reconcile::rendering::prepare::PrepareError;
+use crate::agent::hook::reconcile::site::balancer::{Balancer, Installed};
+use crate::agent::rollout::deployer::Step;
+use crate::fleet::hook_keys::SOURCE_NAME;
+
+impl Guard {
+    /// Follows a balancer's backends between two tasks.
+    pub(super) async fn follow_backends(&mut self) {
+        if self.find_following().is_none() {
+            return;
+        }
+
+        let was_intact = self.find_intact().is_some();
+        if !self.attempt.follow_backends().await {
+            return;
+        }
+        if was_intact && let Some(passed) = &mut self.passed {
+            passed.signature = self.attempt.plan.signature_of_files();
+        }
+        self.observe().await;
+    }
+
+    /// Returns the balancer, if it may follow between tasks.
+    pub(super) fn find_following(&self) -> Option<&Balancer> {
+        // A replaced cluster has only some of the instances, and a rollback follows by itself.
+        if self.is_held || self.claims.get().is_none() || self.deployer.is_rolling_back() {
+            return None;
+        }
+        self.attempt.balancer.as_ref()
+    }
+
+    /// Does what must precede `step` in a site, or in a rollback that leaves one.
+    pub(super) async fn precede_in_site(&mut self, step: Step) -> Result<(), ApplyError> {
+        if step == Step::Restore {
+            // Put the present instances into the last good files, without loading the failed ones.
+            self.attempt.note_installed(Installed::Unusable);
+            self.attempt.follow_backends().await;
+        } else if step == Step::Withdraw {
+            self.attempt.forget_ending_announcements(&[]);
+        } else if matches!(step, Step::Prepare | Step::Stage)
+            && self.attempt.plan.hook.site.is_some()
+        {
+            if self.find_following().is_some() {
+                self.attempt.follow_backends().await;
+            }
+            self.refresh_edit().await?;
+            self.refuse_overwrite().await?;
+        }
+        Ok(())
+    }
+
+    /// Renders a balancer's edit with the recorded instances.
+    pub(super) async fn refresh_edit(&mut self) -> Result<(), ApplyError> {
+        if let Some(reason) = self.attempt.find_backend_wait() {
+            return Err(ApplyError::Postponed(reason));
+        }
+        let Some(prepared) = &mut self.prepared else {
+            return Ok(());
+        };
+
+        self.attempt.refresh_backends(prepared).await;
+        match &prepared.files {
+            // A failure of the host must not halt the rollout.
+            Err(error) if matches!(**error, PrepareError::Lost(_)) => {
+                Err(ApplyError::Postponed(error.to_string()))
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    async fn refuse_overwrite(&self) -> Result<(), ApplyError> {
+        let files = self
+            .prepared
+            .as_ref()
+            .and_then(|prepared| prepared.files.clone().ok());
+        let result = self
+            .attempt
+            .refuse_overwrite(files.unwrap_or_default())
+            .await;
+
+        // The undo may remove this hook, so the status of the hooks' source keeps the difference.
+        if let Err(ApplyError::Foreign { diff, .. }) = &result {
+            self.notify.update(SOURCE_NAME, |status| {
+                status.refused_diff = Some(diff.clone())
+            });
+            self.notify.report_soon();
+        }
+        result
+    }
+}

@@ -1,0 +1,75 @@
+//! Keeps a removed balancer following its backends, because it gets requests until it is retired.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::balancer::Balancer;
+use crate::agent::hook::PrintLine;
+use crate::agent::hook::environment::hook_variables;
+use crate::agent::hook::notify::Notify;
+use crate::agent::hook::reconcile::deploy::apply::{Attempt, TrialRecovery};
+use crate::agent::hook::reconcile::keys::feed::Feeds;
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::storage::claim::find_declaring_hook;
+use crate::agent::hook::reconcile::storage::record::RecordFile;
+use crate::agent::hook::shutdown::Stage;
+use crate::agent::hook::tail::OutputTail;
+use crate::client::Client;
+
+/// Follows with the last good inputs until `stage` rises, or another hook takes one of the files.
+/// Returns at once if the hook is no working balancer. Holds the lock of the state file meanwhile.
+pub(in crate::agent::hook) async fn follow_while_leaving(
+    plan: StatePlan,
+    client: Arc<Client>,
+    mut stage: watch::Receiver<Stage>,
+    notify: Rc<Notify>,
+    print: PrintLine,
+) {
+    let (file, record) = match RecordFile::open(&plan.state, &plan.subject.label()) {
+        Ok(opened) => opened,
+        Err(error) => {
+            return print(
+                Some(&plan.name),
+                &format!("warning: cannot follow the backends: {error}"),
+            );
+        }
+    };
+    if record.site.inputs.is_none() || record.is_command_pending {
+        return;
+    }
+
+    let mut attempt = Attempt {
+        balancer: Balancer::start(&plan, &record, &Feeds::default(), &client, &notify),
+        context: hook_variables(&plan.name, &client),
+        plan: Arc::new(plan),
+        client,
+        file: Arc::new(file),
+        record,
+        stage: stage.clone(),
+        print,
+        written: Vec::new(),
+        output: OutputTail::default(),
+        recovery: TrialRecovery::default(),
+    };
+    while *stage.borrow() == Stage::Running && !has_lost_file(&attempt.plan) {
+        attempt.follow_backends().await;
+        tokio::select! {
+            () = Balancer::wait(attempt.balancer.as_ref()) => {}
+            _ = stage.wait_for(|stage| *stage > Stage::Running) => break,
+        }
+    }
+
+    notify.update(&attempt.plan.name, |status| {
+        status.follower = None;
+        status.following = None;
+    });
+}
+
+fn has_lost_file(plan: &StatePlan) -> bool {
+    let dests = plan.resolved_dests();
+    dests
+        .iter()
+        .any(|dest| find_declaring_hook(&plan.state, dest).is_some())
+}

@@ -1,0 +1,25 @@
+//! What the hook of a site does beyond an ordinary hook.
+//!
+//! - `announcer` starts and stops the service's announcer, without restarting the service.
+//! - `overwrite` protects the files that no hook has written.
+//! - `modes` applies `default-mode`.
+//! - `passed` records a successful change.
+//!
+//! A *balancer* is a hook whose templates list instances. Its edits take turns, and are rendered
+//! with the instances in its state file. It *follows* other instances without a turn, by rendering
+//! the inputs of its installed files again.
+//!
+//! - `inputs` keeps and renders those inputs.
+//! - `instances` watches the announcements.
+//! - `balancer` has the state of following, and `follow` has its steps.
+//! - `leaving` follows while a removed balancer waits for its retirement.
+
+mod announcer;
+pub(super) mod balancer;
+mod follow;
+pub(super) mod inputs;
+pub(super) mod instances;
+pub(super) mod leaving;
+pub(super) mod modes;
+mod overwrite;
+mod passed;

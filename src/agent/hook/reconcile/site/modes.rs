@@ -1,0 +1,64 @@
+//! Chooses the mode of a file that has `default-mode`.
+
+use std::os::unix::fs::MetadataExt;
+
+use crate::agent::hook::reconcile::link::{self, OTHERS};
+use crate::agent::hook::reconcile::output::Rendered;
+use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::reconcile::storage::record::RenderRecord;
+use crate::host::atomic_file::MODE_BITS;
+
+/// Sets the mode of each file in `paths` that has a default, according to the file on disk.
+pub(crate) fn apply_default_modes(plan: &StatePlan, record: &RenderRecord, paths: &mut [Rendered]) {
+    let previous = plan.find_previous(record);
+    for path in paths {
+        let Some(default) = plan.hook.find_default_mode(&path.dest) else {
+            continue;
+        };
+        let present = match path.dest.symlink_metadata() {
+            Ok(found) if found.is_file() => Some(found.mode() & MODE_BITS),
+            Ok(found) if found.is_symlink() => Some(link::inherit(&path.dest).0.mode),
+            Ok(_) | Err(_) => None,
+        };
+
+        let earlier = previous.and_then(|previous| previous.hook.find_default_mode(&path.dest));
+        path.mode = Some(choose_mode(present, earlier, default, !path.is_in_place()));
+    }
+}
+
+fn choose_mode(
+    present: Option<u32>,
+    earlier_default: Option<u32>,
+    default: u32,
+    has_new_content: bool,
+) -> u32 {
+    let Some(present) = present else {
+        return default;
+    };
+
+    let edited_bits = earlier_default.map_or(0, |earlier| earlier ^ default);
+    let mode = (present & !edited_bits) | (default & edited_bits);
+
+    // The world-readable file of a package must not publish a secret.
+    let writes_secret = has_new_content && (default & OTHERS) == 0;
+    if writes_secret { mode & !OTHERS } else { mode }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_new_file_gets_the_whole_default() {
+        assert_eq!(choose_mode(None, None, 0o755, true), 0o755);
+        assert_eq!(choose_mode(Some(0o600), None, 0o644, true), 0o600);
+        assert_eq!(choose_mode(Some(0o660), Some(0o644), 0o755, false), 0o771);
+    }
+
+    #[test]
+    fn writing_a_secret_locks_out_others() {
+        assert_eq!(choose_mode(Some(0o644), None, 0o600, true), 0o640);
+        assert_eq!(choose_mode(Some(0o644), None, 0o600, false), 0o644);
+        assert_eq!(choose_mode(Some(0o644), Some(0o644), 0o600, true), 0o600);
+    }
+}

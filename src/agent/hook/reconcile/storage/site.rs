@@ -1,0 +1,60 @@
+//! The part of the state file that only the hook of a site uses.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// The endpoints of instances, by service and then by host. No service has an empty list.
+pub(crate) type BackendLists = BTreeMap<String, BTreeMap<String, String>>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct SiteRecord {
+    /// The host's address, so that a rollback can probe the service without the local daemon.
+    pub(crate) address: Option<String>,
+    /// The store index of the last change that did more than run checks, or 0.
+    pub(crate) acted_at: u64,
+    pub(crate) announcer: Option<AnnouncerUnit>,
+    /// The instances with which all files are rendered. Only following changes them.
+    pub(crate) backends: BackendLists,
+    /// The digest of `NAME.inputs`, if the last good files list instances.
+    pub(crate) inputs: Option<String>,
+    /// Whether the service has yet to load the instances that its files list.
+    pub(crate) owes_reload: bool,
+}
+
+/// The announcer that a hook has started.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AnnouncerUnit {
+    pub(crate) name: String,
+    /// The digest of the unit file. It is empty until the start has succeeded.
+    pub(crate) digest: String,
+}
+
+impl SiteRecord {
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Returns one of `services` of which this host has never seen an instance.
+    pub(crate) fn find_unseen<'s>(&self, services: &'s [String]) -> Option<&'s String> {
+        services
+            .iter()
+            .find(|service| !self.backends.contains_key(*service))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_stored_form_is_read_and_written_whole() {
+        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"backends":{"shop":{"h2":"10.0.0.2:8000"}},"inputs":"cd","owes_reload":true}"#;
+        let record: SiteRecord = serde_json::from_str(stored).expect("a record");
+        assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
+
+        let services = ["shop", "api"].map(String::from);
+        assert_eq!(record.find_unseen(&services), Some(&services[1]));
+    }
+}

@@ -194,7 +194,8 @@ impl Hook {
     /// Returns the names in `services` that should already exist on a host; none without `rollout`.
     /// Omits a service whose unit file this hook writes, because it may not exist yet.
     pub(crate) fn list_expected_services(&self) -> Vec<String> {
-        if self.at_once.is_none() {
+        // A site generates the announcer of its unit, so the two cannot disagree.
+        if self.at_once.is_none() || self.site.is_some() {
             return Vec::new();
         }
 

@@ -145,12 +145,13 @@ impl Prepared {
         } else {
             plan.digest_values(tree)
         };
-        let digest = match &files {
-            // A change of the instances is no edit, so a balancer's keys identify its version.
-            _ if !plan.hook.backends().is_empty() => digest([to_state(plan, tree).as_bytes()]),
-            Ok(_) if !plan.has_templates() => tree_digest.clone(),
-            Ok(files) => digest_paths(plan, files),
-            Err(error) => digest([error.to_string().as_bytes()]),
+        let inputs = BalancerInputs::capture(plan, tree).map(Arc::new);
+        let digest = match (&files, &inputs) {
+            // A change of the instances is no edit, so a balancer's inputs identify its version.
+            (_, Some(inputs)) => inputs.digest.clone(),
+            (Ok(_), None) if !plan.has_templates() => tree_digest.clone(),
+            (Ok(files), None) => digest_paths(plan, files),
+            (Err(error), None) => digest([error.to_string().as_bytes()]),
         };
 
         Self {
@@ -172,7 +173,7 @@ impl Prepared {
             digest,
             signature,
             sources: SourceCheck::default(),
-            inputs: BalancerInputs::capture(plan, tree).map(Arc::new),
+            inputs,
         }
     }
 }

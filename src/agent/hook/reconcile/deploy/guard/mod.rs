@@ -272,10 +272,18 @@ impl Guard {
         let Some(prepared) = self.prepared.clone() else {
             return;
         };
+
+        // A site's files contain the host's name. Identify them by their keys, so that only the
+        // first host has to stay healthy for the default time.
+        let version = if self.attempt.plan.hook.site.is_some() && prepared.files.is_ok() {
+            &prepared.state
+        } else {
+            &prepared.digest
+        };
         let view = View {
             index: prepared.index,
             state: prepared.state.clone(),
-            content: self.attempt.plan.digest_try(&prepared.digest),
+            content: self.attempt.plan.digest_try(version),
             gap: prepared.gap,
         };
 

@@ -48,6 +48,8 @@ impl Guard {
         let result = match result {
             Ok(()) => {
                 self.keep_passed(Some(digest));
+                self.turn.has_only_checked =
+                    self.attempt.plan.hook.site.is_some() && trial.kind == TrialKind::Checks;
                 self.update(|status| {
                     if trial.has_acted || status.failing.is_some() {
                         status.succeed(status::now());

@@ -65,6 +65,8 @@ pub(super) struct TurnContext {
     /// values. This happens if those values cannot be read, or if they include a different
     /// definition of this hook.
     pub(super) lacks_last_good: bool,
+    /// Whether the last trial of a site's hook ran only checks, which proves no change for others.
+    pub(super) has_only_checked: bool,
 }
 
 impl TurnContext {
@@ -241,6 +243,7 @@ impl Guard {
                     facts.services = services;
                 }
                 self.turn.reported_services = Some(facts.services.clone());
+                facts.has_held &= !self.turn.has_only_checked;
             }
             RolloutStep::Unable { .. } | RolloutStep::Leave => {}
         }

@@ -84,7 +84,8 @@ fn add_changed_key_hooks(
 ) -> Result<(), Exit> {
     let failed = |error: String| Exit::plain(1, error);
     let opt_in = read_opt_in(hooks.path()).map_err(|error| failed(error.to_string()))?;
-    let Some(opt_in) = opt_in.filter(|opt_in| opt_in.api == api) else {
+    let prefixes = opt_in.and_then(|opt_in| opt_in.prefixes);
+    let Some(opt_in) = prefixes.filter(|prefixes| prefixes.api == api) else {
         return Ok(());
     };
 

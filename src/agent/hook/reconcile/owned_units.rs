@@ -47,7 +47,12 @@ fn select_units(pruned: &[PathBuf], exists: impl Fn(&Path) -> bool) -> Vec<Strin
                 .iter()
                 .map(|other| Path::new(other).join(name));
             if !places.any(|place| !pruned.contains(&place) && exists(&place)) {
-                units.push((rank + 1, name.to_owned()));
+                let rank = if name.starts_with(ANNOUNCER) {
+                    0
+                } else {
+                    rank + 1
+                };
+                units.push((rank, name.to_owned()));
             }
         }
     }
@@ -84,6 +89,7 @@ mod tests {
             "/etc/systemd/system/api.service",
             "/etc/systemd/system/api.timer",
             "/etc/etcd/announce.d/web.conf",
+            "/etc/systemd/system/etcd-announce@site.api.service",
             "/etc/systemd/system/ssh.service",
             "/etc/systemd/system/nginx.service.d/limits.conf",
             "/etc/systemd/system/multi-user.target.wants/cron.service",
@@ -94,7 +100,12 @@ mod tests {
 
         assert_eq!(
             select_units(&pruned.map(PathBuf::from), exists),
-            ["etcd-announce@web.service", "api.timer", "api.service"]
+            [
+                "etcd-announce@site.api.service",
+                "etcd-announce@web.service",
+                "api.timer",
+                "api.service"
+            ]
         );
     }
 }

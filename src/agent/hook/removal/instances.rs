@@ -1,19 +1,22 @@
 //! Asks the cluster whether the hosts that keep a hook can spare this host's instances.
 
 use super::rules::Blocker;
+use super::site::check_departure;
 use crate::agent::services::{list_reported, read_complete_report};
 use crate::client::{Client, Fault};
 use crate::fleet::rollout::KeyScope;
 use crate::fleet::rollout::order::{OrderQuery, OrderWait, RetirementQuery};
 
-/// Fails while the retirement of the hook `name` would leave too few healthy instances.
+/// Fails while the retirement of the hook `name` would leave too few healthy instances. A
+/// service of a `site` also waits for its new hosts and its balancers.
 pub(super) async fn check_instances(
     client: &Client,
     name: &str,
+    site: Option<&str>,
     retirement: &RetirementQuery,
 ) -> Result<(), Blocker> {
     let services = retirement.services.as_deref();
-    if services.is_some_and(<[String]>::is_empty) {
+    if site.is_none() && services.is_some_and(<[String]>::is_empty) {
         return Ok(());
     }
 
@@ -30,21 +33,22 @@ pub(super) async fn check_instances(
     };
     let error = match Box::pin(client.fetch_clearance(&query)).await {
         Ok(clearance) => {
-            return match clearance.removal_wait {
-                Some(wait) => Err(Blocker::Fleet(wait)),
-                None => Ok(()),
+            return match (clearance.removal_wait, site) {
+                (Some(wait), _) => Err(Blocker::Fleet(wait)),
+                (None, Some(site)) => check_departure(client, site, name).await,
+                (None, None) => Ok(()),
             };
         }
         Err(error) => error,
     };
 
     // Members of release 0.4.0 lack the endpoint. A deleted key leaves all of its hosts anyway.
-    if error.is_unsupported() && retirement.deleted_key.is_some() {
+    if error.is_unsupported() && site.is_none() && retirement.deleted_key.is_some() {
         return Ok(());
     }
 
     let is_refused = error.fault() != Fault::Unavailable;
-    if is_refused && !announces(client, services).await {
+    if is_refused && site.is_none() && !announces(client, services).await {
         return Ok(());
     }
     Err(Blocker::Fleet(OrderWait {

@@ -3,11 +3,13 @@
 //! - `instances` asks whether the other hosts can spare the hook's services.
 //! - `note` keeps a removed hook's definition on disk.
 //! - `rules` decides whether and when the hook is retired.
+//! - `site` keeps a site's service working until it may leave.
 //! - `task` retires one hook, with `reconcile::retirement`.
 
 mod instances;
 mod note;
 mod rules;
+mod site;
 mod task;
 
 use std::cell::RefCell;
@@ -119,6 +121,12 @@ impl Removals {
         self.pending.contains_key(name)
     }
 
+    pub(super) fn list_pending(&self) -> impl Iterator<Item = (&String, &Hook)> {
+        self.pending
+            .iter()
+            .map(|(name, removal)| (name, &removal.hook))
+    }
+
     /// Records that a hook starts. Keeps the text of a hook file with `prune`, for its retirement.
     pub(super) fn note_defined(&self, name: &str, hook: &Hook) {
         let saved = if hook.prunes && hook.source.is_none() {
@@ -137,12 +145,15 @@ impl Removals {
         let Ok(hook) = stored.parse() else {
             return;
         };
-        if !hook.has_files() || self.is_pending(name) {
+        let is_of_site = hook.site.is_some();
+        if !(hook.has_files() || is_of_site) || self.is_pending(name) {
             return;
         }
 
         let modified = stored.modified;
         let (state, index) = match departure {
+            // A site's hook goes missing only from a deliberate list, so no history is needed.
+            Departure::KeyMissing(index) if is_of_site => (State::retiring(None), index),
             Departure::KeyMissing(index) => (State::Missing { modified }, index),
             Departure::Moved if hook.prunes => (State::retiring(None), 0),
             Departure::Moved | Departure::OptedOut => return self.end(name),
@@ -219,8 +230,11 @@ impl Removals {
         for (name, hook, presence) in running.chain(leaving) {
             let record = RenderRecord::peek(&to_record_path(&self.state, name));
             let passed = record.hook.and_then(|source| source.parse().ok());
-            let mut after = passed.map(|passed| passed.after).unwrap_or_default();
-            after.extend_from_slice(&hook.after);
+            let mut after = Vec::new();
+            for version in passed.iter().chain([hook]) {
+                after.extend_from_slice(&version.after);
+                after.extend_from_slice(version.backends());
+            }
 
             let facts = HookFacts {
                 dests: hook.list_dests().map(PathBuf::from).collect(),
@@ -282,6 +296,7 @@ impl Removals {
             notify: Rc::clone(&self.notify),
             print: self.print,
             retirement: None,
+            following: None,
         };
         task.show_start();
         self.tasks.spawn_local(task.run());

@@ -19,7 +19,8 @@ pub(super) struct HostHooks {
 
 pub(super) struct HookFacts {
     pub(super) dests: Vec<PathBuf>,
-    /// The hooks that the present version or the last passed version names in `after`.
+    /// The hooks that the present version or the last passed version names in `after`, or uses as
+    /// backends.
     pub(super) after: Vec<String>,
     pub(super) presence: Presence,
 }

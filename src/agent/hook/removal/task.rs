@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use super::instances::check_instances;
 use super::note::{Note, State, to_record_path};
 use super::rules::{Blocker, HostHooks, is_recorded_removal};
+use super::site::Following;
 use crate::agent::hook::PrintLine;
 use crate::agent::hook::event::state::StateError;
 use crate::agent::hook::notify::Notify;
@@ -28,6 +29,7 @@ use crate::client::{Client, HistoryError, RecordError};
 use crate::fleet::rollout::KeyScope;
 use crate::fleet::rollout::order::{HookOrder, OrderQuery, RetirementQuery};
 use crate::fleet::rollout::progress::{HookFailure, HookProgress};
+use crate::fleet::site::layout;
 use crate::util::backoff::Backoff;
 
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
@@ -52,6 +54,7 @@ pub(super) struct RemovalTask {
     pub(super) print: PrintLine,
     /// The retirement is kept between attempts, so that its services stay withdrawn.
     pub(super) retirement: Option<Retirement>,
+    pub(super) following: Option<Following>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -86,6 +89,7 @@ impl RemovalTask {
                 Ok(()) => return (self.name, true),
                 Err(_) if *self.stage.borrow() > Stage::Running => break,
                 Err(RemovalError::Blocked(blocker)) => {
+                    self.follow_backends();
                     self.show_blocker(&blocker);
                     if matches!(blocker, Blocker::Fleet(_)) {
                         FLEET_INTERVAL
@@ -94,16 +98,64 @@ impl RemovalTask {
                     }
                 }
                 Err(error) => {
+                    // Keep an open retirement, because its services must stay withdrawn.
+                    if self.retirement.is_none() {
+                        self.follow_backends();
+                    }
                     self.show_failure(&error);
                     backoff.next_delay()
                 }
             };
         }
+
+        self.stop_following().await;
         (self.name, false)
+    }
+
+    /// Lets a balancer follow its backends while it waits, because it still gets requests.
+    fn follow_backends(&mut self) {
+        let has_begun = matches!(self.note.state, State::Retiring { units: Some(_), .. });
+        if self.hook.site.is_none() || self.following.is_some() || has_begun {
+            return;
+        }
+
+        let hook = self.read_passed();
+        if !hook.backends().is_empty()
+            && let Ok(HookPlan::State(plan)) =
+                HookPlan::new(&self.name, &hook, &self.note.directory, &self.state)
+        {
+            // Free the lock of the hook's state.
+            self.retirement = None;
+            self.following = Some(Following::start(
+                *plan,
+                &self.client,
+                &self.notify,
+                self.print,
+            ));
+        }
+    }
+
+    async fn stop_following(&mut self) {
+        if let Some(following) = self.following.take() {
+            following.stop().await;
+        }
+    }
+
+    /// Returns the version of the hook that has passed on this host, or else its last version.
+    fn read_passed(&self) -> Hook {
+        let record = RenderRecord::peek(&to_record_path(&self.state, &self.name));
+        let passed = record.hook.and_then(|source| source.parse().ok());
+        passed.unwrap_or_else(|| self.hook.clone())
     }
 
     /// Replaces the status of the ended hook by that of its removal.
     pub(super) fn show_start(&self) {
+        let site = self.hook.site_name().unwrap_or_default();
+        let backends = self.hook.backends().iter();
+        let backends =
+            Vec::from_iter(backends.map(|service| layout::instances_prefix(site, service)));
+        let keeps_following = self.hook.site.is_some() && self.retirement.is_none();
+
         self.notify.update(&self.name, |status| {
             let progress = HookProgress {
                 // The first key identifies the hook, which no longer follows the keys below it.
@@ -116,6 +168,7 @@ impl RemovalTask {
                 attempt: Some(self.note.index),
                 order: HookOrder {
                     after: self.hook.after.clone(),
+                    backends,
                     prunes: true,
                     is_retiring: true,
                     ..HookOrder::default()
@@ -131,8 +184,14 @@ impl RemovalTask {
                 process: status.process,
                 should_run: true,
                 failure: status.failure.take(),
+                follower: status.follower.take(),
+                following: status.following.take(),
                 ..HookStatus::default()
             };
+            if !keeps_following {
+                status.follower = None;
+                status.following = None;
+            }
             if self.note.index > 0 {
                 status.progress = Some(progress);
             }
@@ -173,9 +232,11 @@ impl RemovalTask {
 
         if self.retirement.is_none() {
             self.check_fleet_order().await?;
+            self.stop_following().await;
             self.retirement = self.open(undone_since)?;
             self.show_start();
         }
+        let mut query = self.to_query();
         let Some(retirement) = &mut self.retirement else {
             return Ok(());
         };
@@ -183,20 +244,15 @@ impl RemovalTask {
         // Ask again at each attempt, because another hook may have taken over a unit meanwhile.
         let stopping = retirement.find_work()?;
         let Some(units) = begun.or_else(|| stopping.clone()) else {
+            // A plan takes a service that returns to a host for a new one.
+            if self.hook.site.is_some() {
+                retirement.forget()?;
+            }
             return Ok(());
         };
 
         let stopping = stopping.unwrap_or_default();
-        let mut query = RetirementQuery {
-            api: self.hook.api,
-            key: self.hook.key.clone(),
-            services: retirement.list_affected(&stopping),
-            min_healthy: self.hook.min_healthy,
-            deleted_key: None,
-        };
-        if self.note.index > 0 {
-            query.deleted_key = self.hook.source.as_ref().map(|source| source.key.clone());
-        }
+        query.services = retirement.list_affected(&stopping);
         if undone_since.is_some() {
             // Never delay an undo, which only restores the state before the failed change.
             query.services = Some(Vec::new());
@@ -205,6 +261,7 @@ impl RemovalTask {
             retirement,
             &self.client,
             &self.name,
+            self.hook.site_name(),
             &query,
             &stopping,
         ))
@@ -232,6 +289,20 @@ impl RemovalTask {
         Ok(())
     }
 
+    fn to_query(&self) -> RetirementQuery {
+        let mut query = RetirementQuery {
+            api: self.hook.api,
+            key: self.hook.key.clone(),
+            services: self.hook.turn.services.clone(),
+            min_healthy: self.hook.min_healthy,
+            deleted_key: None,
+        };
+        if self.note.index > 0 {
+            query.deleted_key = self.hook.source.as_ref().map(|source| source.key.clone());
+        }
+        query
+    }
+
     /// Decides from the history what becomes of a hook whose key is gone.
     async fn judge(&self, modified: u64) -> Result<State, HistoryError> {
         let Some(source) = &self.hook.source else {
@@ -256,6 +327,10 @@ impl RemovalTask {
 
     /// Fails while a hook on any host comes `after` this one, and has not passed or been retired.
     async fn check_fleet_order(&self) -> Result<(), RemovalError> {
+        if let Some(site) = self.hook.site_name() {
+            check_instances(&self.client, &self.name, Some(site), &self.to_query()).await?;
+        }
+
         let progress = self
             .notify
             .update(&self.name, |status| status.progress.clone());
@@ -292,9 +367,7 @@ impl RemovalTask {
 
     fn open(&self, undone_since: Option<u64>) -> Result<Option<Retirement>, RemovalError> {
         // Prefer the commands that have passed on this host.
-        let record = RenderRecord::peek(&to_record_path(&self.state, &self.name));
-        let passed = record.hook.and_then(|source| source.parse().ok());
-        let mut hook = passed.unwrap_or_else(|| self.hook.clone());
+        let mut hook = self.read_passed();
 
         let dests = Vec::from_iter(hook.list_dests().map(PathBuf::from));
         hook.templates.clear();
@@ -335,6 +408,12 @@ impl RemovalTask {
             } else {
                 status.queued = Some(reason);
             }
+
+            if self.hook.site.is_some()
+                && let (Blocker::Fleet(wait), Some(progress)) = (blocker, &mut status.progress)
+            {
+                progress.order.wait = Some(wait.clone());
+            }
         });
     }
 
@@ -369,14 +448,15 @@ async fn withdraw_if_spare(
     retirement: &mut Retirement,
     client: &Client,
     name: &str,
+    site: Option<&str>,
     query: &RetirementQuery,
     units: &[String],
 ) -> Result<(), RemovalError> {
-    let mut verdict = check_instances(client, name, query).await;
+    let mut verdict = check_instances(client, name, site, query).await;
     if verdict.is_ok() && !units.is_empty() {
         retirement.withdraw(units).await?;
         // Ask again, because a peer may have failed or begun a turn during the withdrawal.
-        verdict = check_instances(client, name, query).await;
+        verdict = check_instances(client, name, site, query).await;
     }
 
     if verdict.is_err() {

@@ -96,9 +96,10 @@ impl HookDirectory {
 
     /// Adds hooks defined in cluster keys. A local hook file with the same name takes precedence.
     pub(crate) fn add_key_hooks(&mut self, mut hooks: BTreeMap<String, Hook>) {
-        hooks.retain(|name, _| !self.names.contains(name));
+        hooks.retain(|name, hook| hook.site.is_some() || !self.names.contains(name));
         self.names.extend(hooks.keys().cloned());
         self.names.sort();
+        self.names.dedup();
         self.key_hooks.extend(hooks);
     }
 

@@ -38,7 +38,7 @@ pub(crate) fn parse_key_hook(api: Api, key: &str, value: &[u8]) -> Result<Hook, 
     parse_for_target(api, key, value, None)
 }
 
-fn parse_for_target(
+pub(in crate::agent::hook) fn parse_for_target(
     api: Api,
     key: &str,
     value: &[u8],

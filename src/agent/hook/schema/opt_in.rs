@@ -1,4 +1,4 @@
-//! The `hooks-from` opt-in file, which lists the key prefixes from which a host loads hook definitions.
+//! The `hooks-from` opt-in file, which names the key prefixes and the site from which a host loads hook definitions.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,8 @@ use super::file::{Problem, read_mapping};
 use super::key_hook::{KeyHookError, describe_problems};
 use crate::agent::hook::subject::{Api, is_clean};
 use crate::fleet::hook_keys::{HookPrefixes, SOURCE_NAME};
+use crate::fleet::site::layout;
+use crate::yaml::node::Node;
 
 /// The name of the file, in the hook directory, that lists the key prefixes from which this host
 /// loads hooks.
@@ -17,14 +19,56 @@ pub(crate) const OPT_IN_FILE: &str = SOURCE_NAME;
 /// An example of a valid `hooks-from` file, for error messages.
 const EXAMPLE: &str = "`prefixes: [/hooks/all, /hooks/web]`";
 
+/// The content of the file. At least one field is set.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct OptIn {
+    pub(crate) prefixes: Option<HookPrefixes>,
+    pub(crate) site: Option<String>,
+}
+
+/// A place in the cluster from which a host loads hooks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::agent::hook) enum Origin {
+    Prefixes(HookPrefixes),
+    Site(String),
+}
+
+impl OptIn {
+    /// Lists the origins. A hook of a later one supersedes a hook of the same name.
+    pub(in crate::agent::hook) fn list_origins(self) -> impl Iterator<Item = Origin> {
+        let prefixes = self.prefixes.map(Origin::Prefixes);
+        prefixes.into_iter().chain(self.site.map(Origin::Site))
+    }
+}
+
+impl Origin {
+    pub(in crate::agent::hook) fn to_prefixes(&self) -> HookPrefixes {
+        match self {
+            Self::Prefixes(prefixes) => prefixes.clone(),
+            Self::Site(site) => HookPrefixes {
+                api: Api::V2,
+                prefixes: vec![layout::hooks_prefix(site)],
+            },
+        }
+    }
+
+    pub(in crate::agent::hook) fn list_labels(&self) -> Vec<String> {
+        let HookPrefixes { api, prefixes } = self.to_prefixes();
+        prefixes.iter().map(|prefix| api.label(prefix)).collect()
+    }
+}
+
 /// An error in the `hooks-from` opt-in file. Each `usize` field is a line number.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OptInError {
     #[error("{}; write {example}", describe_problems(.0), example = EXAMPLE)]
     Syntax(Vec<Problem>),
-    #[error("line {0}: unknown key `{1}`; expected `prefixes` or `api`")]
+    #[error("line {0}: unknown key `{1}`; expected `prefixes`, `api` or `site`")]
     UnknownKey(usize, String),
-    #[error("required key `prefixes` is missing; write {}", EXAMPLE)]
+    #[error(
+        "required key `prefixes` is missing; write {} or `site: NAME`",
+        EXAMPLE
+    )]
     NoPrefixes,
     #[error("line {0}: expected {1}, found {2}")]
     Value(usize, &'static str, String),
@@ -66,16 +110,38 @@ pub(crate) enum SourceError {
     Unverified,
 }
 
-/// Parses the `hooks-from` file, which lists the key prefixes from which this host loads hooks.
-pub(crate) fn parse_opt_in(text: &str) -> Result<HookPrefixes, OptInError> {
+/// Parses the `hooks-from` file.
+pub(crate) fn parse_opt_in(text: &str) -> Result<OptIn, OptInError> {
     let mapping = read_mapping(text).map_err(OptInError::Syntax)?;
-    if let Some(key) = mapping.other_keys(&["api", "prefixes"]).next() {
+    if let Some(key) = mapping.other_keys(&["api", "prefixes", "site"]).next() {
         return Err(OptInError::UnknownKey(
             key.position.line,
             field::name_of(key),
         ));
     }
 
+    let opt_in = OptIn {
+        prefixes: read_prefixes(&mapping)?,
+        site: mapping.get("site").map(read_site).transpose()?,
+    };
+    if opt_in == OptIn::default() {
+        return Err(OptInError::NoPrefixes);
+    }
+    Ok(opt_in)
+}
+
+fn read_site(node: &Node) -> Result<String, OptInError> {
+    match node.scalar() {
+        Some(name) if layout::is_valid_name(name) => Ok(name.to_owned()),
+        found => Err(OptInError::Value(
+            node.position.line,
+            "the `name` of one site, such as production",
+            found.map_or_else(|| String::from("no text"), |name| format!("{name:?}")),
+        )),
+    }
+}
+
+fn read_prefixes(mapping: &Node) -> Result<Option<HookPrefixes>, OptInError> {
     let describe = |error: Expected| OptInError::Value(error.line, error.what, error.found);
     let api = mapping.get("api").map(field::api).transpose();
     let api = api.map_err(describe)?.unwrap_or_default();
@@ -85,7 +151,7 @@ pub(crate) fn parse_opt_in(text: &str) -> Result<HookPrefixes, OptInError> {
     };
 
     let Some(list) = mapping.get("prefixes") else {
-        return Err(OptInError::NoPrefixes);
+        return Ok(None);
     };
     let prefixes = field::keys(list, read_prefix, true).map_err(describe)?;
 
@@ -100,11 +166,11 @@ pub(crate) fn parse_opt_in(text: &str) -> Result<HookPrefixes, OptInError> {
             format!("{prefix:?}"),
         ));
     }
-    Ok(HookPrefixes { api, prefixes })
+    Ok(Some(HookPrefixes { api, prefixes }))
 }
 
 /// Reads the `hooks-from` opt-in file in the hook `directory`. Returns `None` if the host has not opted in.
-pub(crate) fn read_opt_in(directory: &Path) -> Result<Option<HookPrefixes>, SourceError> {
+pub(crate) fn read_opt_in(directory: &Path) -> Result<Option<OptIn>, SourceError> {
     let path = directory.join(OPT_IN_FILE);
     if !path.try_exists().unwrap_or(true) {
         return Ok(None);
@@ -117,7 +183,7 @@ pub(crate) fn read_opt_in(directory: &Path) -> Result<Option<HookPrefixes>, Sour
 
     let text = read_safe_text(&path).map_err(SourceError::File)?;
     match parse_opt_in(&text) {
-        Ok(prefixes) => Ok(Some(prefixes)),
+        Ok(opt_in) => Ok(Some(opt_in)),
         Err(error) => Err(SourceError::OptIn(path, error)),
     }
 }
@@ -125,4 +191,31 @@ pub(crate) fn read_opt_in(directory: &Path) -> Result<Option<HookPrefixes>, Sour
 pub(in crate::agent::hook) fn is_below(key: &str, prefix: &str) -> bool {
     key.strip_prefix(prefix)
         .is_some_and(|rest| rest.starts_with('/'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_site_needs_no_prefixes() {
+        for (text, expected) in [
+            ("site: shop", Some("/sites/shop/hooks")),
+            (
+                "{site: shop, api: v3, prefixes: [/a]}",
+                Some("v3:/a /sites/shop/hooks"),
+            ),
+            ("site: ../shop", None),
+            ("site: [a, b]", None),
+            ("api: v2", None),
+        ] {
+            let labels = parse_opt_in(text).ok().map(|opt_in| {
+                let labels = opt_in
+                    .list_origins()
+                    .flat_map(|origin| origin.list_labels());
+                Vec::from_iter(labels).join(" ")
+            });
+            assert_eq!(labels.as_deref(), expected, "{text}");
+        }
+    }
 }

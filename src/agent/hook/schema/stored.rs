@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::directory::check_private_file;
 use super::file::{Hook, KeySource};
-use super::opt_in::{SourceError, is_below, read_opt_in};
+use super::opt_in::{Origin, SourceError, is_below, read_opt_in};
 use crate::fleet::hook_keys::HookPrefixes;
 use crate::host::atomic_file;
 
@@ -16,6 +16,9 @@ use crate::host::atomic_file;
 const FORMAT: u32 = 1;
 
 const FILE: &str = "hooks-from.json";
+
+/// The file for a site's hooks, in the same format. A superseded hook keeps its place in `FILE`.
+const SITE_FILE: &str = "hooks-from.site.json";
 
 /// The saved hook definitions, by hook name.
 pub(in crate::agent::hook) type StoredHooks = BTreeMap<String, StoredHook>;
@@ -59,22 +62,29 @@ pub(crate) fn read_key_hooks(
     directory: &Path,
     state: &Path,
 ) -> Result<BTreeMap<String, Hook>, SourceError> {
-    let Some(prefixes) = read_opt_in(directory)? else {
+    let Some(opt_in) = read_opt_in(directory)? else {
         return Ok(BTreeMap::new());
     };
 
     let mut hooks = BTreeMap::new();
-    for (name, stored) in load(state)? {
-        if stored.is_among(&prefixes) {
-            hooks.insert(name, stored.parse()?);
+    for origin in opt_in.list_origins() {
+        let path = match origin {
+            Origin::Prefixes(_) => to_path(state),
+            Origin::Site(_) => to_site_path(state),
+        };
+        let prefixes = origin.to_prefixes();
+        for (name, stored) in load(&path)? {
+            if stored.is_among(&prefixes) {
+                hooks.insert(name, stored.parse()?);
+            }
         }
     }
     Ok(hooks)
 }
 
-/// Reads `hooks-from.json`. Fails if another user could modify it, because it defines commands to run.
-pub(in crate::agent::hook) fn load(state: &Path) -> Result<StoredHooks, SourceError> {
-    let path = to_path(state);
+/// Reads a file of stored hooks. Fails if another user could modify it, because it defines commands to run.
+pub(in crate::agent::hook) fn load(path: &Path) -> Result<StoredHooks, SourceError> {
+    let path = path.to_owned();
     let bytes = match std::fs::read(&path) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(StoredHooks::new()),
@@ -91,24 +101,23 @@ pub(in crate::agent::hook) fn load(state: &Path) -> Result<StoredHooks, SourceEr
     }
 }
 
-/// Saves `hooks` durably in `hooks-from.json`, or removes that file if there are no hooks.
-pub(in crate::agent::hook) fn save(state: &Path, hooks: &StoredHooks) -> io::Result<()> {
+/// Saves `hooks` durably in `path`, or removes that file if there are no hooks.
+pub(in crate::agent::hook) fn save(path: &Path, hooks: &StoredHooks) -> io::Result<()> {
     if hooks.is_empty() {
-        return atomic_file::remove_if_exists(&to_path(state));
+        return atomic_file::remove_if_exists(path);
     }
 
     let file = StoredFile {
         format: FORMAT,
         hooks: hooks.clone(),
     };
-    atomic_file::write(
-        &to_path(state),
-        &serde_json::to_vec(&file)?,
-        atomic_file::PRIVATE,
-    )
-    .map(drop)
+    atomic_file::write(path, &serde_json::to_vec(&file)?, atomic_file::PRIVATE).map(drop)
 }
 
 pub(in crate::agent::hook) fn to_path(state: &Path) -> PathBuf {
     state.join(FILE)
+}
+
+pub(in crate::agent::hook) fn to_site_path(state: &Path) -> PathBuf {
+    state.join(SITE_FILE)
 }

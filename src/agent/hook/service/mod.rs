@@ -1,5 +1,6 @@
 //! The supervisor that runs `exec-watch` or a directory of hooks, and restarts a hook when its definition changes.
 
+mod ports;
 mod removed;
 
 use std::cell::Cell;
@@ -110,13 +111,21 @@ pub(crate) async fn run_hooks(
         print,
         refused: BTreeSet::new(),
         has_deferred_start: false,
+        awaiting_port: BTreeMap::new(),
         running: BTreeMap::new(),
         tasks: JoinSet::new(),
         leaving: Rc::default(),
     };
 
+    // Resume the retirements first, because a new service may need the port of a leaving one.
+    if service.key_hooks.has_site() {
+        service.advance_removals();
+    }
     for (name, hook) in hooks {
         match hook {
+            Some(hook) if service.find_port_user(&name, &hook.hook).is_some() => {
+                service.await_port(&name, hook)
+            }
             Some(hook) => service.start(&name, hook),
             None => service.refuse(name),
         }
@@ -141,9 +150,10 @@ pub(crate) async fn run_hooks(
 }
 
 /// Adds the hooks defined in keys to `hooks`, skipping any that a local hook of the same name shadows.
+/// A site's hook replaces the local hook instead.
 fn add_key_hooks(hooks: &mut LoadedHooks, key_hooks: &KeyHooks, set: &HookSet, print: PrintLine) {
     for (name, hook) in key_hooks.list() {
-        if hooks.contains_key(&name) {
+        if hooks.contains_key(&name) && !key_hooks.is_in_site(&name) {
             continue;
         }
 
@@ -181,9 +191,12 @@ impl RunningHook {
             let writes = |dest: &Path| next.list_dests().any(|other| other == dest);
             next.is_by_state() && self.hook.list_dests().all(writes)
         });
+
+        // A hook that enters or leaves a site changes its rollout, so it first finishes its turn.
+        let changes_site = next.is_some_and(|next| next.site_name() != self.hook.site_name());
         let succession = Succession {
-            is_from_key: self.hook.source.is_some() && self.hook.is_by_state(),
-            can_hand_over,
+            is_from_key: (self.hook.source.is_some() || changes_site) && self.hook.is_by_state(),
+            can_hand_over: can_hand_over && !changes_site,
             has_other_commands: next.is_some_and(|next| !has_same_commands(&self.hook, next)),
             is_rolling_back: self.is_rolling_back.get(),
         };
@@ -221,6 +234,8 @@ struct Service {
     refused: BTreeSet<String>,
     /// Whether a new hook is waiting for a removed hook to stop, because both write the same file.
     has_deferred_start: bool,
+    /// The site's hooks that start when a leaving service has freed their port.
+    awaiting_port: BTreeMap<String, Hook>,
     running: BTreeMap<String, RunningHook>,
     tasks: JoinSet<(String, Result<u8, RunError>)>,
     /// The removed hooks that have just stopped. Each keeps its status until its removal has ended.
@@ -240,6 +255,10 @@ impl Service {
             let is_stopping = *stage.borrow_and_update() >= Stage::Stopping;
             if !is_stopping {
                 self.advance_removals();
+                if self.has_freed_port() {
+                    self.reload();
+                    self.advance_removals();
+                }
                 self.report_key_hooks();
                 let hooks = self.running.values();
                 shutdown.set_grace(hooks.filter_map(|hook| hook.hook.timeout));
@@ -314,7 +333,8 @@ impl Service {
     /// Marks the hook `name` as failing, because its definition could not be loaded. Does nothing
     /// if a previous version of the hook is still running.
     fn refuse(&mut self, name: String) {
-        let is_local = HookDirectory::has_file(&self.set.directory, &name);
+        let is_local = HookDirectory::has_file(&self.set.directory, &name)
+            && !self.key_hooks.is_in_site(&name);
         let source = if is_local {
             None
         } else {
@@ -343,7 +363,7 @@ impl Service {
 
     fn start(&mut self, name: &str, LoadedHook { hook, mut plan }: LoadedHook) {
         if let HookPlan::State(plan) = &mut plan {
-            plan.is_from_change = hook.source.is_some() && self.key_hooks.is_following;
+            plan.is_from_change = hook.source.is_some() && self.key_hooks.is_following(name);
         }
 
         self.refused.remove(name);
@@ -469,6 +489,10 @@ impl Service {
         declare_paths(&loaded);
         self.stop_removed();
 
+        // Clear the status of each waiting hook that neither starts nor waits again below.
+        self.ended
+            .extend(std::mem::take(&mut self.awaiting_port).into_keys());
+
         for (name, new) in loaded {
             let Some(new) = new else {
                 self.refuse(name);
@@ -479,6 +503,11 @@ impl Service {
             if is_being_removed || !self.running.contains_key(&name) && self.awaits_files(&new.hook)
             {
                 self.has_deferred_start = true;
+                continue;
+            }
+
+            if self.find_port_user(&name, &new.hook).is_some() {
+                self.await_port(&name, new);
                 continue;
             }
 

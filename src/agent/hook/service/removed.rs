@@ -91,7 +91,9 @@ impl Service {
         }
 
         for name in std::mem::take(&mut self.ended) {
-            let has_successor = self.running.contains_key(&name) || self.refused.contains(&name);
+            let has_successor = self.running.contains_key(&name)
+                || self.refused.contains(&name)
+                || self.awaiting_port.contains_key(&name);
             if !has_successor && !self.removals.is_pending(&name) {
                 self.removals.end(&name);
             }
@@ -103,7 +105,14 @@ impl Service {
 
     fn begin_removals(&mut self) {
         let has_forgotten = self.key_hooks.forget_ended(
-            |name| self.running.contains_key(name),
+            |name, is_of_site| {
+                // While a next version waits, `hook` is that version rather than the running one.
+                self.running.get(name).is_some_and(|running| {
+                    running.next.is_some()
+                        || running.is_removed
+                        || running.hook.site.is_some() == is_of_site
+                })
+            },
             |name, hook, departure| self.removals.add_key_hook(name, hook, departure),
         );
         if has_forgotten {

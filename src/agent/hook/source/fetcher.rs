@@ -1,4 +1,5 @@
-//! The task that rereads the keys holding hook definitions whenever they change. It polls only after a failed read.
+//! The task that rereads the keys holding hook definitions whenever they change. It polls only after a failed read,
+//! and while a site has not been applied.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,8 +9,10 @@ use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::timeout;
 
 use crate::agent::hook::reconcile::PrefixWatch;
+use crate::agent::hook::schema::opt_in::Origin;
 use crate::client::{Client, HookKeysError};
-use crate::fleet::hook_keys::{HookKeys, HookPrefixes};
+use crate::fleet::hook_keys::HookKeys;
+use crate::fleet::site::layout;
 use crate::util::backoff::Backoff;
 
 /// The retry delays after a failed read of the hook definitions. A read can fail because a
@@ -20,6 +23,23 @@ const RETRIES: Backoff = Backoff::new(Duration::from_millis(500), Duration::from
 pub(super) struct Snapshot {
     pub(super) keys: HookKeys,
     pub(super) cluster: String,
+    /// The facts that come with the hooks of a site.
+    pub(super) assignment: Option<Assignment>,
+}
+
+pub(super) struct Assignment {
+    pub(super) target: Option<String>,
+    /// Whether an apply or an undo has made the list of hooks, rather than a restore or a lost right.
+    pub(super) is_deliberate: bool,
+}
+
+impl Snapshot {
+    /// Returns whether this is a site's list from which hooks may be missing by accident.
+    pub(super) fn is_provisional(&self) -> bool {
+        self.assignment
+            .as_ref()
+            .is_some_and(|assignment| !assignment.is_deliberate)
+    }
 }
 
 pub(super) type Fetched = Result<Snapshot, HookKeysError>;
@@ -32,9 +52,9 @@ pub(super) struct Fetcher {
 }
 
 impl Fetcher {
-    pub(super) fn start(client: &Arc<Client>, prefixes: &HookPrefixes) -> Self {
+    pub(super) fn start(client: &Arc<Client>, origin: &Origin) -> Self {
         let (sender, results) = mpsc::channel(1);
-        let task = spawn_local(run(Arc::clone(client), prefixes.clone(), sender));
+        let task = spawn_local(run(Arc::clone(client), origin.clone(), sender));
         Self { results, task }
     }
 }
@@ -45,26 +65,24 @@ impl Drop for Fetcher {
     }
 }
 
-async fn run(client: Arc<Client>, prefixes: HookPrefixes, results: mpsc::Sender<Fetched>) {
+async fn run(client: Arc<Client>, origin: Origin, results: mpsc::Sender<Fetched>) {
+    let mut prefixes = origin.to_prefixes();
+    if let Origin::Site(site) = &origin {
+        prefixes.prefixes.push(layout::inventory_prefix(site));
+    }
     let mut watch = PrefixWatch::start(&client, &prefixes);
     let mut backoff = RETRIES;
 
     loop {
         watch.mark_seen();
-        let fetched = client
-            .fetch_hook_keys(&prefixes)
-            .await
-            .map(|keys| Snapshot {
-                keys,
-                cluster: client.cluster_id().unwrap_or_default(),
-            });
+        let fetched = Box::pin(fetch(&client, &origin)).await;
 
-        let has_failed = fetched.is_err();
+        let needs_retry = fetched.as_ref().map_or(true, Snapshot::is_provisional);
         if results.send(fetched).await.is_err() {
             return;
         }
 
-        if has_failed {
+        if needs_retry {
             // Retry after the backoff delay or the next key change, whichever comes first.
             let _ = timeout(backoff.next_delay(), watch.changed()).await;
             client.reload_credentials();
@@ -73,4 +91,24 @@ async fn run(client: Arc<Client>, prefixes: HookPrefixes, results: mpsc::Sender<
             watch.changed().await;
         }
     }
+}
+
+async fn fetch(client: &Client, origin: &Origin) -> Fetched {
+    let (keys, assignment) = match origin {
+        Origin::Prefixes(prefixes) => (client.fetch_hook_keys(prefixes).await?, None),
+        Origin::Site(site) => {
+            let listed = client.fetch_site_hooks(site).await?;
+            let assignment = Assignment {
+                target: listed.target,
+                is_deliberate: listed.is_deliberate,
+            };
+            (listed.hooks, Some(assignment))
+        }
+    };
+
+    Ok(Snapshot {
+        keys,
+        cluster: client.cluster_id().unwrap_or_default(),
+        assignment,
+    })
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::fetcher::Snapshot;
 use crate::agent::hook::schema::file::Hook;
-use crate::agent::hook::schema::key_hook::parse_key_hook;
+use crate::agent::hook::schema::key_hook::parse_for_target;
 use crate::agent::hook::schema::opt_in::is_below;
 use crate::agent::hook::schema::stored::{StoredHook, StoredHooks};
 use crate::fleet::hook_keys::{
@@ -18,7 +18,7 @@ pub(super) struct Selection {
     pub(super) rejected: Vec<RejectedHook>,
     /// The hooks whose definitions were lost when the cluster was replaced. This host keeps them
     /// until the new cluster has trusted definitions below the same prefix, or the operator runs
-    /// `etcdctl hook accept`.
+    /// `etcdctl hook accept`. A site's hooks are kept until the site is applied.
     pub(super) held: BTreeSet<String>,
 }
 
@@ -42,8 +42,8 @@ pub(super) fn select(
     let mut selection = Selection::default();
     for key in &snapshot.keys.keys {
         let name = to_hook_name(&key.key);
-        let hook =
-            read(prefixes, key, &by_name[name]).and_then(|hook| check(name, &hook).map(|()| hook));
+        let hook = read(prefixes, snapshot, key, &by_name[name])
+            .and_then(|hook| check(name, &hook).map(|()| hook));
 
         match hook {
             Ok(hook) => {
@@ -85,7 +85,12 @@ pub(super) fn select(
 }
 
 /// Validates and parses the hook in a key. `namesakes` are all keys that map to the same hook name.
-fn read(prefixes: &HookPrefixes, key: &HookKey, namesakes: &[&HookKey]) -> Result<Hook, Objection> {
+fn read(
+    prefixes: &HookPrefixes,
+    snapshot: &Snapshot,
+    key: &HookKey,
+    namesakes: &[&HookKey],
+) -> Result<Hook, Objection> {
     if let Some(distrust) = key.distrust {
         return Err((Rejection::Refused, distrust.to_string()));
     }
@@ -102,7 +107,9 @@ fn read(prefixes: &HookPrefixes, key: &HookKey, namesakes: &[&HookKey]) -> Resul
         return Err((Rejection::Duplicate, reason));
     }
 
-    parse_key_hook(prefixes.api, &key.key, &key.value).map_err(|error| {
+    let assignment = snapshot.assignment.as_ref();
+    let target = assignment.and_then(|assignment| assignment.target.as_deref());
+    let hook = parse_for_target(prefixes.api, &key.key, &key.value, target).map_err(|error| {
         let error = error.to_string();
         let reason = if key.is_secret {
             hide_details(&error)
@@ -110,12 +117,23 @@ fn read(prefixes: &HookPrefixes, key: &HookKey, namesakes: &[&HookKey]) -> Resul
             error
         };
         (Rejection::Invalid, reason)
-    })
+    })?;
+
+    let reason = match (assignment.is_some(), hook.site.is_some()) {
+        (true, false) => "it was not generated from a site; apply the site again",
+        (false, true) => "it belongs to a site; opt in with `site` instead of `prefixes`",
+        (true, true) | (false, false) => return Ok(hook),
+    };
+    Err((Rejection::Invalid, reason.to_owned()))
 }
 
 /// Returns whether the key that defined `hook` seems to be missing only because this host now talks
 /// to a different cluster. Returns false if the key seems to have been removed on purpose.
 fn is_lost(hook: &StoredHook, prefixes: &HookPrefixes, snapshot: &Snapshot) -> bool {
+    if snapshot.assignment.is_some() {
+        return snapshot.is_provisional();
+    }
+
     // Treat a prefix as set up in the new cluster once a trusted author has stored any hook below
     // it. Assume that the author left out the missing hooks on purpose.
     let is_applied = |prefix: &String| {
@@ -128,4 +146,48 @@ fn is_lost(hook: &StoredHook, prefixes: &HookPrefixes, snapshot: &Snapshot) -> b
         .iter()
         .find(|prefix| is_below(&hook.source.key, prefix));
     hook.cluster != snapshot.cluster && !own_prefix.is_some_and(is_applied)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fetcher::Assignment;
+    use super::*;
+    use crate::agent::hook::schema::file::KeySource;
+    use crate::agent::hook::schema::opt_in::Origin;
+    use crate::api::Api;
+    use crate::fleet::hook_keys::HookKeys;
+
+    #[test]
+    fn only_a_deliberate_list_removes_the_hook_of_a_site() {
+        let stored = StoredHook {
+            source: KeySource {
+                api: Api::V2,
+                key: "/sites/s/hooks/shop".into(),
+                text: String::new(),
+                target: Some("h2".into()),
+            },
+            cluster: "old".into(),
+            modified: 7,
+        };
+        let before = StoredHooks::from([("shop".into(), stored)]);
+        let prefixes = Origin::Site("s".into()).to_prefixes();
+
+        for (cluster, is_deliberate, kept) in [
+            ("old", false, 1),
+            ("new", false, 1),
+            ("old", true, 0),
+            ("new", true, 0),
+        ] {
+            let snapshot = Snapshot {
+                keys: HookKeys::default(),
+                cluster: cluster.into(),
+                assignment: Some(Assignment {
+                    target: None,
+                    is_deliberate,
+                }),
+            };
+            let selection = select(&prefixes, &snapshot, &before, |_, _| Ok(()));
+            assert_eq!([selection.hooks.len(), selection.held.len()], [kept; 2]);
+        }
+    }
 }

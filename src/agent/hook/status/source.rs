@@ -15,7 +15,12 @@ pub(crate) fn list_source_problems(source: &HookSource) -> Vec<String> {
         .rejected
         .iter()
         .map(|hook| format!("{}: {}", source.api.label(&hook.key), hook.explain()));
-    source.fault.iter().cloned().chain(rejections).collect()
+    list_faults(source).cloned().chain(rejections).collect()
+}
+
+fn list_faults(source: &HookSource) -> impl Iterator<Item = &String> {
+    let of_site = source.site.as_ref().and_then(|site| site.fault.as_ref());
+    source.fault.iter().chain(of_site)
 }
 
 impl HookStatus {
@@ -23,7 +28,7 @@ impl HookStatus {
     /// (`hooks-from`). A definition that a local hook overrides is not a failure.
     pub(crate) fn is_failing_source(&self) -> bool {
         self.hooks_from.as_ref().is_some_and(|source| {
-            source.fault.is_some()
+            list_faults(source).next().is_some()
                 || source
                     .rejected
                     .iter()
@@ -67,9 +72,9 @@ impl HookStatus {
         match (read_opt_in(directory), &self.source) {
             (Ok(None), _) => false,
             (Ok(Some(opt_in)), Some(label)) => opt_in
-                .prefixes
-                .iter()
-                .any(|prefix| is_below(label, &opt_in.api.label(prefix))),
+                .list_origins()
+                .flat_map(|origin| origin.list_labels())
+                .any(|prefix| is_below(label, &prefix)),
             (Ok(Some(_)), None) | (Err(_), _) => true,
         }
     }
@@ -82,6 +87,9 @@ impl HookStatus {
         let condition = self.condition();
         if condition == Condition::NotRunning {
             source.fault = Some(String::from("the hook service is not running"));
+            if let Some(site) = &mut source.site {
+                site.fault.clone_from(&source.fault);
+            }
         }
 
         let is_active =

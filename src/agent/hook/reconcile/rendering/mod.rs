@@ -5,6 +5,7 @@
 //! - `copies` adds the copies, directories, links and absent paths.
 //! - `latest` cancels a rendering when newer keys arrive.
 //! - `secrecy` keeps the text of secret templates out of messages.
+//! - `site` finds the variables and secrets of a site's service.
 //! - `resolver` looks up the host names of backends.
 //! - `empty_source` waits while a template file is empty because it is being overwritten.
 
@@ -15,3 +16,4 @@ pub(crate) mod prepare;
 pub(crate) mod render;
 pub(crate) mod resolver;
 pub(crate) mod secrecy;
+pub(crate) mod site;

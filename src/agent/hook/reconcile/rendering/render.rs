@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::copies::CopyError;
+use super::site::to_site_input;
 use crate::agent::hook::reconcile::keys::tree::{Tree, clean};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::claim::ClaimError;
@@ -109,6 +110,8 @@ impl<'h> Templates<'h> {
         Ok(Job {
             templates: self.read_each(Some(tree)).collect::<Result<_, _>>()?,
             vars: vars.map(|key| key.as_str().to_owned()).collect(),
+            site: to_site_input(self.hook, tree, BTreeMap::new())
+                .map_err(SandboxError::Template)?,
             host,
             task: Task::Render,
             ..Job::default()
@@ -136,7 +139,9 @@ impl<'h> Templates<'h> {
             TemplateText::Key(key) => {
                 let value = tree.and_then(|tree| tree.find(&clean(key))?.bytes());
                 let value = value.ok_or_else(|| PrepareError::MissingKey(key.clone()))?;
-                (key.clone(), decode_template(key, value)?)
+                let name = name_key_template(self.hook_name, self.hook, template, key);
+                let text = decode_template(&name, value)?;
+                (name, text)
             }
             TemplateText::Inline(text) => {
                 (name_inline_template(self.hook_name, template), text.clone())
@@ -230,6 +235,20 @@ pub(crate) fn compile(
 /// Returns the name by which messages refer to an `inline` template.
 pub(crate) fn name_inline_template(hook_name: &str, template: &Template) -> String {
     format!("{hook_name} (template of {})", template.dest.display())
+}
+
+/// Returns the name by which messages refer to the template in `key`. The author of a site knows
+/// the file, but not its generated key.
+pub(super) fn name_key_template(
+    hook_name: &str,
+    hook: &Hook,
+    template: &Template,
+    key: &str,
+) -> String {
+    match hook.site {
+        Some(_) => format!("services/{hook_name}/files{}.j2", template.dest.display()),
+        None => key.to_owned(),
+    }
 }
 
 fn is_in_key(template: &Template) -> bool {

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::prepare::Prepared;
-use super::render::{PrepareError, name_inline_template};
+use super::render::{PrepareError, name_inline_template, name_key_template};
 use crate::agent::hook::reconcile::keys::tree::{Tree, clean};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::schema::file::Hook;
@@ -130,7 +130,10 @@ fn list_stored<'h>(hook_name: &str, hook: &'h Hook) -> Vec<(String, &'h str)> {
         .templates
         .iter()
         .filter_map(|template| match &template.text {
-            TemplateText::Key(key) => Some((key.clone(), key.as_str())),
+            TemplateText::Key(key) => Some((
+                name_key_template(hook_name, hook, template, key),
+                key.as_str(),
+            )),
             TemplateText::Inline(_) => {
                 let key = hook.source.as_ref()?.key.as_str();
                 Some((name_inline_template(hook_name, template), key))

@@ -29,6 +29,7 @@ use super::storage::unchecked::restore_old_files;
 use crate::agent::hook::command::CommandSpec;
 use crate::agent::hook::environment::hook_variables;
 use crate::agent::hook::event::state::StateError;
+use crate::agent::hook::schema::site::is_announcer_path;
 use crate::agent::hook::schema::turn::ShowOutput;
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::tail::OutputTail;
@@ -190,6 +191,7 @@ impl Retirement {
     /// Deletes the hook's state, so that a later hook of this name starts as a first version.
     pub(in crate::agent::hook) fn forget(&self) -> std::io::Result<()> {
         remove_if_exists(&self.plan.good_path())?;
+        remove_if_exists(&self.plan.state.with_extension("inputs"))?;
         remove_if_exists(&self.plan.state)
     }
 
@@ -223,6 +225,9 @@ impl Retirement {
         stopped: &[String],
     ) -> Result<Option<Arc<CommandSpec>>, ApplyError> {
         self.missed_reload = None;
+        if self.prunes_only_announcers() {
+            return Ok(None);
+        }
         if let Some(words) = &self.plan.hook.retire_command {
             return Ok(Some(Arc::new(CommandSpec {
                 words: words.iter().map(OsString::from).collect(),
@@ -266,6 +271,15 @@ impl Retirement {
         }
         reloaded.insert(0, "reload");
         Ok(Some(to_systemctl(&reloaded)))
+    }
+
+    /// Returns whether a site's service keeps all of its own files, as after an adoption or a rename.
+    fn prunes_only_announcers(&self) -> bool {
+        if self.plan.hook.site.is_none() {
+            return false;
+        }
+        let pruned = owned::list_prunable(&self.plan, &self.target);
+        !pruned.is_empty() && pruned.iter().all(|path| is_announcer_path(path))
     }
 
     /// Runs a reload, and waits until a balancer has loaded or rejected its configuration.

@@ -86,6 +86,13 @@ impl Note {
     /// `rollout`, or watches another key. Returns false if the hook file is invalid.
     fn is_obsolete(&self, state: &Path) -> bool {
         let name = &self.group.hook;
+
+        // A site's hook supersedes a local hook, and inherits no rollout.
+        if let Ok(hooks) = read_key_hooks(&self.directory, state)
+            && let Some(hook) = hooks.get(name).filter(|hook| hook.site.is_some())
+        {
+            return !self.is_rollout_of(hook);
+        }
         if !HookDirectory::has_file(&self.directory, name) {
             return self.is_obsolete_for_key_hook(state);
         }
@@ -109,8 +116,8 @@ impl Note {
         // changes the watched key.
         let passed = RenderRecord::peek(&state.join(format!("{name}.rendered"))).hook;
         let passed = passed.and_then(|source| source.parse().ok());
-        let is_inherited =
-            present.is_by_state() && passed.is_some_and(|hook| self.is_rollout_of(&hook));
+        let is_inherited = present.is_by_state()
+            && passed.is_some_and(|hook| hook.site.is_none() && self.is_rollout_of(&hook));
         !self.is_rollout_of(present) && !is_inherited
     }
 

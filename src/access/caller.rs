@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use super::site_grants::{SiteGrants, Worker};
+
 /// The SHA-256 digest of a host's public key (its `SubjectPublicKeyInfo`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyId(pub(crate) [u8; 32]);
@@ -18,6 +20,16 @@ impl KeyId {
 pub(crate) struct HostIdentity {
     pub(crate) key: KeyId,
     pub(crate) role: String,
+}
+
+impl HostIdentity {
+    pub(crate) fn to_worker<'a>(&'a self, name: &'a str) -> Worker<'a> {
+        Worker {
+            name,
+            key: &self.key.0,
+            role: &self.role,
+        }
+    }
 }
 
 /// The caller of a request. It is determined once, when the request arrives, and passed along.
@@ -43,11 +55,34 @@ pub(crate) enum Principal {
 pub(crate) struct Subject<'a> {
     pub(crate) caller: &'a Principal,
     pub(crate) host: Option<&'a str>,
+    /// The rights from sites. `None` unless the caller is a worker, and the cluster has a site.
+    pub(crate) grants: Option<&'a Arc<SiteGrants>>,
+}
+
+impl<'a> Subject<'a> {
+    /// Returns the caller with the rights from sites, if those apply to it.
+    pub(crate) fn to_worker(self) -> Option<(Worker<'a>, &'a SiteGrants)> {
+        let Principal::Host(identity) = self.caller else {
+            return None;
+        };
+        let grants: &SiteGrants = self.grants?;
+        Some((identity.to_worker(self.host?), grants))
+    }
+
+    /// Returns whether `key` announces the calling worker in a site.
+    pub(crate) fn is_own_instance(self, key: &str) -> bool {
+        self.to_worker()
+            .is_some_and(|(worker, grants)| grants.is_own_instance(worker.name, key))
+    }
 }
 
 impl<'a> From<&'a Principal> for Subject<'a> {
     fn from(caller: &'a Principal) -> Self {
-        Self { caller, host: None }
+        Self {
+            caller,
+            host: None,
+            grants: None,
+        }
     }
 }
 

@@ -13,6 +13,8 @@ mod need;
 mod permissions;
 pub(crate) mod ranges;
 mod rules;
+pub(crate) mod site_grants;
+pub(crate) mod site_layout;
 #[cfg(test)]
 mod tests;
 

@@ -45,12 +45,12 @@ impl Rules {
     ///
     /// While access control is disabled, everyone may read and write keys, and only root may do more.
     pub(crate) fn allows<'a>(&self, caller: impl Into<Subject<'a>>, need: Need, key: &str) -> bool {
-        let Subject { caller, host: name } = caller.into();
+        let subject: Subject<'_> = caller.into();
         if need == Need::Nothing {
             return true;
         }
         let is_about_key = need != Need::ChangeCluster;
-        match caller {
+        match subject.caller {
             Principal::Root => true,
             _ if !self.enabled => is_about_key,
             Principal::Anonymous => {
@@ -59,7 +59,11 @@ impl Rules {
             }
             Principal::Host(host) => {
                 let role = self.roles.get(&host.role);
-                host.role == ROOT || role.is_some_and(|role| role.permits(need, key, name))
+                host.role == ROOT
+                    || role.is_some_and(|role| role.permits(need, key, subject.host))
+                    || subject
+                        .to_worker()
+                        .is_some_and(|(worker, grants)| grants.permits(worker, need, key))
             }
             Principal::User { name, password } => {
                 let user = self.users.get(name);

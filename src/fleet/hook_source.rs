@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::site_layout;
 use crate::api::Api;
 
 /// The name of the loader that reads hook definitions from keys. Host reports and change outcomes
@@ -72,6 +73,35 @@ pub(crate) enum Rejection {
     /// newer releases also deserialize to this variant.
     #[serde(other)]
     Refused,
+}
+
+impl HookSource {
+    /// Removes the site and its rejected hooks. Returns the site's name, and its status as a source
+    /// of its own.
+    pub(crate) fn split_off_site(&mut self) -> Option<(String, Self)> {
+        let site = self.site.take()?;
+        let is_of_site = |hook: &RejectedHook| {
+            site_layout::parse_hook_key(&hook.key).is_some_and(|(name, _)| name == site.name)
+        };
+        let (rejected, others) = std::mem::take(&mut self.rejected)
+            .into_iter()
+            .partition(is_of_site);
+        self.rejected = others;
+
+        let source = Self {
+            api: Api::V2,
+            prefixes: vec![
+                site_layout::hooks_prefix(&site.name),
+                site_layout::inventory_prefix(&site.name),
+            ],
+            index: site.index,
+            fault: site.fault,
+            rejected,
+            schema: self.schema,
+            site: None,
+        };
+        Some((site.name, source))
+    }
 }
 
 impl RejectedHook {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::history::ByteString;
 use super::hook_keys::HookKeys;
-pub(crate) use super::site_layout as layout;
+pub(crate) use crate::access::site_layout as layout;
 
 /// The path below which `NAME` serves a [`SiteStatus`], and `NAME/keys` a [`StoredSite`].
 pub(crate) const SITES_PATH: &str = "/v2/fleet/sites/";
@@ -52,6 +52,9 @@ pub(crate) struct SiteStatus {
     /// The client URL of each member.
     pub(crate) members: BTreeMap<String, String>,
     pub(crate) hosts: BTreeMap<String, SiteHost>,
+    /// Whether hosts run services that no apply has confirmed in this cluster, as after a rebuild or
+    /// a restore. The undo of the next apply could retire those services.
+    pub(crate) has_held_services: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

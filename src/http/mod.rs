@@ -248,7 +248,13 @@ impl ApiState {
     ) -> Reply {
         match route {
             Route::History(route) => {
-                Box::pin(v2::history::handle(self, route, caller, (&*request, body))).await
+                Box::pin(v2::history::handle(
+                    self,
+                    route,
+                    (source, caller),
+                    (&*request, body),
+                ))
+                .await
             }
             Route::Keys(key) => v2::keys::handle(self, port, source, key, request).await,
             Route::Transaction => {
@@ -274,6 +280,7 @@ impl ApiState {
             Route::Fleet if request.method() == Method::PUT => {
                 Box::pin(v2::fleet::store(self, port, source, request)).await
             }
+            Route::Site(route) => Box::pin(v2::sites::handle(self, route, caller, request)).await,
             Route::Failures => {
                 let query = request.uri().query();
                 Box::pin(v2::fleet::list_failures(self, &caller, query)).await
@@ -367,7 +374,7 @@ impl ApiState {
     ) -> Result<(), Reply> {
         let reads = matches!(*request.method(), Method::GET | Method::HEAD);
         let changes_cluster = route.need(request.method()) == Some(Need::ChangeCluster) && !reads;
-        let needs_latest = matches!(route, Route::Auth(_) | Route::History(_))
+        let needs_latest = matches!(route, Route::Auth(_) | Route::History(_) | Route::Site(_))
             || matches!(route, Route::Backup) && !v2::backup::is_local(request.uri().query())
             || changes_cluster;
         if !needs_latest {
@@ -381,6 +388,7 @@ impl ApiState {
                 | Route::Member(_)
                 | Route::Records(_)
                 | Route::History(_)
+                | Route::Site(_)
         );
         waited.map_err(|refused| {
             if has_message {
@@ -438,6 +446,7 @@ impl ApiState {
                 | Route::Fleet
                 | Route::Followers
                 | Route::Failures
+                | Route::Site(_)
         );
         let denied = match caller {
             Ok(caller)

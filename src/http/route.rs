@@ -11,6 +11,7 @@ use super::v2::history::HistoryRoute;
 use super::v2::hosts::HostRoute;
 use super::v2::params::{Rejection, percent_decode};
 use super::v2::records::RecordRoute;
+use super::v2::sites::SiteRoute;
 use crate::access::Need;
 use crate::cluster::MemberId;
 use crate::fleet::hook_keys::HOOK_GROUPS_PATH;
@@ -70,6 +71,8 @@ pub(super) enum Route<'a> {
     Records(RecordRoute<'a>),
     /// The history, and atomic changes of prefixes.
     History(HistoryRoute),
+    /// The hosts and the keys of a site.
+    Site(SiteRoute<'a>),
     /// The view of all hosts, and the report of one.
     Fleet,
     /// The keys that hooks use as templates.
@@ -194,6 +197,7 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
             .or_else(|| auth(path).map(Route::Auth))
             .or_else(|| RecordRoute::parse(path).map(Route::Records))
             .or_else(|| HistoryRoute::parse(path).map(Route::History))
+            .or_else(|| SiteRoute::parse(path).map(Route::Site))
             .or_else(|| HostRoute::parse(path).map(Route::Hosts))
             .or_else(|| part(path, "/v2/members/", "").map(Route::Member)),
     }
@@ -259,6 +263,7 @@ impl Route<'_> {
                 return None;
             }
             Self::History(route) => return route.need(),
+            Self::Site(route) => return route.need(),
             Self::Fleet if reads => return None,
             Self::Version
             | Self::Monitoring(_)
@@ -353,6 +358,7 @@ impl Route<'_> {
             | Self::HookGroups
             | Self::Followers
             | Self::Failures
+            | Self::Site(_)
             | Self::Takeover
             | Self::Peer(PeerPage::Members | PeerPage::Hash | PeerPage::Status) => {
                 (reads, "GET, HEAD, OPTIONS")

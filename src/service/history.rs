@@ -221,7 +221,7 @@ impl Service {
     }
 
     /// Runs a long read of the store on another thread.
-    async fn search<T: Send + 'static>(
+    pub(super) async fn search<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Store) -> Result<T, ChangeRefusal> + Send + 'static,
     ) -> Result<T, HistoryFailure> {

@@ -9,6 +9,7 @@
 //! - `waiting_jobs`: the order of the jobs that wait to apply the same prefixes.
 //! - `outcomes`: the rollout progress and outcome of key changes.
 //! - `hook_groups`: the key prefixes from which hosts load hook definitions.
+//! - `sites`: the hooks, the keys and the hosts of a site.
 //! - `templates`: the keys that hold templates, so that `etcdctl apply` can check changes to them.
 //! - `hosts`: enrolment and revocation, with managed TLS.
 //! - `clients`: the certificates of enrolled clients.
@@ -56,6 +57,7 @@ mod renewals;
 mod returns;
 mod rights;
 mod rollout_rights;
+mod sites;
 mod templates;
 mod turn_watch;
 pub(crate) mod v3;

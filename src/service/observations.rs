@@ -6,18 +6,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::followers::{Follower, FollowerSurvey, find_unreported, list_followers};
-use super::rollout_rights::{identify_sender, list_readable_prefixes, may_follow, may_use_key};
+use super::rollout_rights::{identify_sender, list_readable_prefixes, may_announce, may_follow};
 use crate::access::Principal;
-use crate::access::ranges::{KeyRange, Permission};
+use crate::access::ranges::KeyRange;
 use crate::api::Api;
 use crate::fleet::report::{
-    ANNOUNCED, CUT_OFF, DEAD, DRAINED, Item, NOT_RUNNING, STOPPING, StopCause, UNKNOWN, WITHDRAWN,
+    ANNOUNCED, CUT_OFF, DEAD, DRAINED, HookSource, Item, NOT_RUNNING, STOPPING, StopCause, UNKNOWN,
+    WITHDRAWN,
 };
 use crate::fleet::rollout::coordinator::{
     AnnouncerState, HookReports, ObservedHost, ObservedService, ReportedHook, ReportedHooks,
+    ReportedSite,
 };
 use crate::fleet::rollout::state::{FleetState, FollowerName};
 use crate::fleet::rollout::{Group, to_service_keys};
+use crate::fleet::site::layout;
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
@@ -67,6 +70,7 @@ pub(super) fn observe_fleet(store: &Store, state: &FleetState, reports: &Reports
 pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
     let mut observed = HookReports {
         is_incomplete: reports.may_lack_hosts(store),
+        sites: store.list_placements(),
         ..HookReports::default()
     };
 
@@ -98,7 +102,14 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
             ))
         });
 
-        let source = heard.report.items.find_hook_source();
+        let mut source = heard.report.items.find_hook_source();
+        let site = source.as_mut().and_then(HookSource::split_off_site);
+        let is_site_trusted =
+            site.as_ref()
+                .zip(sender.as_ref())
+                .is_some_and(|((name, _), sender)| {
+                    may_follow(store, sender, Api::V2, &layout::inventory_prefix(name))
+                });
         let is_source_trusted =
             source
                 .as_ref()
@@ -125,6 +136,11 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
             hooks: hooks.collect(),
             source,
             is_source_trusted,
+            site: site.map(|(name, source)| ReportedSite {
+                name,
+                source,
+                is_trusted: is_site_trusted,
+            }),
             hook_keys: list_hook_keys(&heard.report.items.hooks),
         };
         observed.hosts.insert(heard.report.name.clone(), host);
@@ -188,7 +204,7 @@ fn list_stopped_hooks(hooks: &[Item]) -> Vec<String> {
 /// `sender` has permission to write its key.
 fn observe_services(store: &Store, sender: &Principal, items: &[Item]) -> Vec<ObservedService> {
     let may_write = |item: &&Item| {
-        let permits = |api| may_use_key(store, sender, Permission::Write, api, item.key_or_name());
+        let permits = |api| may_announce(store, sender, api, item.key_or_name());
         match item.api {
             Some(api) => permits(api),
             // Try both keyspaces, because a 0.2.0 announcer does not report which it uses.

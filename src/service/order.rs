@@ -12,8 +12,9 @@ use super::{Refused, Service};
 use crate::access::Principal;
 use crate::api::Api;
 use crate::fleet::rollout::Overview;
-use crate::fleet::rollout::coordinator::{FleetHooks, OrderRequest, Queue};
+use crate::fleet::rollout::coordinator::{Departure, FleetHooks, OrderRequest, Queue};
 use crate::fleet::rollout::order::{Clearance, OrderQuery, OrderedHook};
+use crate::fleet::site::layout;
 use crate::membership::reports::Reports;
 use crate::store::Store;
 
@@ -38,7 +39,9 @@ impl Service {
         let mut keys = query.scope.keys.iter();
         let may_ask = keys.all(|key| may_follow(&store, caller, query.scope.api, key));
         // A host that has moved to another group may have lost the role of its old hook.
-        let is_retiring_host = query.retirement.is_some() && matches!(caller, Principal::Host(_));
+        let is_retirement =
+            query.retirement.is_some() || find_leaving_site(&store, &query).is_some();
+        let is_retiring_host = is_retirement && matches!(caller, Principal::Host(_));
         let lacks_rights = !may_ask || query.scope.keys.is_empty();
         if lacks_rights && !is_retiring_host {
             return Err(RecordError::Denied);
@@ -123,6 +126,17 @@ fn is_ordered(reports: &Reports, query: &OrderQuery) -> bool {
         })
 }
 
+/// Returns the site whose service the sender of `query` is about to retire.
+fn find_leaving_site<'a>(store: &Store, query: &'a OrderQuery) -> Option<&'a str> {
+    if query.retirement.is_none() && !query.order.is_retiring {
+        return None;
+    }
+
+    let (site, service) = layout::parse_key(query.scope.keys.first()?)?;
+    let is_service = query.scope.api == Api::V2 && service == Some(query.hook.as_str());
+    (is_service && store.has_site(site)).then_some(site)
+}
+
 fn decide(
     store: &Store,
     reports: &Reports,
@@ -134,6 +148,21 @@ fn decide(
     let list_announced = |directory: &str| store.list_announced(directory);
     let turns = Queue::new(table.state(), &list_announced);
 
+    if query.retirement.is_some()
+        && let Some(site) = find_leaving_site(store, query)
+    {
+        let departure = Departure {
+            fleet: FleetHooks::new(table.state(), &hook_reports),
+            history: store,
+            site,
+            service: &query.hook,
+            host,
+        };
+        return Ok(Clearance {
+            removal_wait: departure.find_wait(&turns),
+            ..Clearance::default()
+        });
+    }
     if let Some(retirement) = &query.retirement {
         let exists = |api: Api, key: &str| has_key(store, api, key);
         return Ok(Clearance {

@@ -347,6 +347,7 @@ impl Survey<'_> {
                         },
                         stage: HookStage::Unchecked,
                         phase: None,
+                        changed: None,
                         reason: Some(format!(
                             "it runs oxetcd {}, and last reported: {}",
                             report.version, item.state
@@ -384,15 +385,19 @@ fn find_readable_change(
 fn list_final_results(record: &ChangeRecord) -> Vec<HookResult> {
     let mut results = BTreeMap::new();
 
-    for (group, host) in record.list_hooks() {
-        let applied = HookResult {
-            host: host.clone(),
-            group: group.clone(),
-            stage: HookStage::Applied,
-            phase: None,
-            reason: None,
-        };
-        results.insert((group, host), applied);
+    for covered in &record.covered {
+        let group = &covered.group;
+        for host in &covered.hosts {
+            let applied = HookResult {
+                host: host.clone(),
+                group: group.clone(),
+                stage: HookStage::Applied,
+                phase: None,
+                reason: None,
+                changed: covered.changed.get(host).copied(),
+            };
+            results.insert((group, host), applied);
+        }
     }
     for exception in &record.exceptions {
         results.insert((&exception.group, &exception.host), exception.clone());

@@ -11,7 +11,8 @@ use super::names::{OwnHost, fence_copies};
 use super::output::divert_output;
 pub(crate) use super::record_error::RecordError;
 use super::rollout_rights::{
-    check_gap, list_visible, may_follow, may_pause, may_read_all, may_read_drains, to_trust,
+    check_gap, list_visible, may_follow, may_pause, may_read_all, may_read_drains, may_wind_up,
+    to_trust,
 };
 use super::{Service, unix_time};
 use crate::access::Principal;
@@ -168,7 +169,7 @@ impl Service {
         let may_read_keys = keys
             .iter()
             .all(|key| may_follow(&store, caller, group.api, key));
-        if !may_read_keys {
+        if !may_read_keys && !may_wind_up(&store, caller, &group, &request.step) {
             return Err(RecordError::Denied);
         }
 

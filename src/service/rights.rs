@@ -80,6 +80,8 @@ pub(super) fn authorize_write(
         && may_use_directory(store, caller, need, path)
     {
         Absent::Value
+    } else if is_upkeep_of_own_instance(store, caller, command, path) {
+        Absent::Directory
     } else {
         return None;
     };
@@ -96,6 +98,26 @@ pub(super) fn authorize_write(
         Redaction::Previous
     };
     Some((check(absent), redaction))
+}
+
+/// Returns whether `command` only renews or removes the caller's own announcement in a site.
+///
+/// A worker keeps this right when a service leaves it, because the old instance serves until the
+/// new one is healthy.
+#[cold]
+fn is_upkeep_of_own_instance(
+    store: &Store,
+    caller: Subject<'_>,
+    command: &Command,
+    path: &Path,
+) -> bool {
+    let is_upkeep = matches!(
+        command,
+        Command::Refresh { ttl: Some(_), .. }
+            | Command::Delete { .. }
+            | Command::CompareAndDelete { .. }
+    );
+    is_upkeep && caller.is_own_instance(path.text()) && !store.is_directory(path)
 }
 
 fn may_use_directory(store: &Store, caller: Subject<'_>, need: Need, path: &Path) -> bool {
@@ -236,4 +258,76 @@ pub(super) fn reads_the_same(caller: &Principal, before: &Rules, after: &Rules) 
     before.enabled == after.enabled
         && !after.is_outdated(caller)
         && before.permissions(caller).read == after.permissions(caller).read
+}
+
+/// Returns whether sites give a caller the same rights before and after a change.
+#[cold]
+pub(super) fn has_same_assignments<'a>(before: Subject<'a>, after: Subject<'a>) -> bool {
+    let [old, new] = [before, after].map(|subject| match subject.to_worker() {
+        Some((worker, grants)) => grants.list_assigned(worker),
+        None => Vec::new(),
+    });
+    old == new
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::access::hosts::{Enrolment, HostChange, HostIdentity, KeyId};
+    use crate::cluster::join_token::ShortId;
+    use crate::fleet::site::layout;
+    use crate::store::{Condition, HistoryLimits};
+
+    #[test]
+    fn a_worker_without_a_service_only_renews_or_removes_its_own_announcement() {
+        let identity = HostIdentity {
+            key: KeyId([1; 32]),
+            role: "live.host".to_owned(),
+        };
+        let enrol = HostChange::Enrol {
+            name: "h1".to_owned(),
+            enrolment: Enrolment {
+                identity: identity.clone(),
+                token: Some(ShortId([7; 8])),
+                cas: [ShortId([9; 8])].into(),
+            },
+            replaces: None,
+            terms: None,
+        };
+        let mut store = Store::new(HistoryLimits::default()).at_latest_version();
+        for change in [HostChange::Secure(layout::list_roles("live")), enrol] {
+            store.change_hosts(&change).expect("accepted");
+        }
+        let caller = Principal::Host(Arc::new(identity));
+
+        for (key, is_own) in [
+            ("/services/live.shop/h1", true),
+            ("/services/live.shop/h2", false),
+            ("/services/example.com/h1", false),
+        ] {
+            let path = || Path::parse(key).expect("a key");
+            let ttl = Some(Duration::from_secs(10));
+            let refresh = |ttl| Command::Refresh {
+                path: path(),
+                condition: Condition::default(),
+                ttl,
+            };
+            let delete = Command::Delete {
+                path: path(),
+                directory: false,
+                recursive: false,
+            };
+            let set = Command::Set {
+                path: path(),
+                content: Content::Value("10.0.0.1".into()),
+                ttl,
+            };
+
+            let allowed = [refresh(ttl), delete, refresh(None), set]
+                .map(|command| authorize_write(&store, &caller, &command, Scope::Key).is_some());
+            assert_eq!(allowed, [is_own, is_own, false, false], "{key}");
+        }
+    }
 }

@@ -11,7 +11,10 @@ use crate::access::{Need, Principal};
 use crate::api::Api;
 use crate::fleet::report::Role;
 use crate::fleet::report::table::HeardReport;
-use crate::fleet::rollout::{Gap, Group, ListedRollout, Obstacle, Overview, Refusal, StepTrust};
+use crate::fleet::rollout::{
+    Condition, Gap, Group, ListedRollout, Obstacle, Overview, Refusal, RolloutStep, StepTrust,
+};
+use crate::fleet::site::layout;
 use crate::store::{Path, Store};
 
 /// Lists the rollouts that the caller is allowed to see.
@@ -225,6 +228,43 @@ pub(super) fn may_use_key(
     }
 }
 
+/// Returns whether the caller speaks for the announcement `key`. A worker still does so for the
+/// instance of a service that is leaving it.
+pub(super) fn may_announce(store: &Store, caller: &Principal, api: Api, key: &str) -> bool {
+    may_use_key(store, caller, Permission::Write, api, key)
+        || api == Api::V2 && store.subject(caller).is_own_instance(key)
+}
+
+/// Returns whether a worker may send `step` for a site's service that it can no longer read. It
+/// may leave the rollout, and finish or roll back a change that it has begun.
+pub(super) fn may_wind_up(
+    store: &Store,
+    caller: &Principal,
+    group: &Group,
+    step: &RolloutStep,
+) -> bool {
+    let Some((worker, _)) = store.subject(caller).to_worker() else {
+        return false;
+    };
+    if !group.to_site().is_some_and(|site| store.has_site(site)) {
+        return false;
+    }
+
+    let table = store.records().table();
+    let is_unfinished = table
+        .and_then(|table| table.state().participant(worker.name, group))
+        .is_some_and(|participant| {
+            participant.is_changing() || participant.has_turn() || participant.is_broken()
+        });
+    match step {
+        RolloutStep::Leave => true,
+        RolloutStep::Ask { condition, .. } => is_unfinished && *condition == Condition::Unfinished,
+        RolloutStep::Applied { .. } | RolloutStep::Failed { .. } | RolloutStep::Unable { .. } => {
+            is_unfinished
+        }
+    }
+}
+
 /// Lists prefixes that cover all keys that `sender` may read as `host`, and possibly further keys.
 pub(super) fn list_readable_prefixes(
     store: &Store,
@@ -234,6 +274,13 @@ pub(super) fn list_readable_prefixes(
     let mut prefixes = Vec::new();
     for pattern in store.access().permissions(sender).read {
         prefixes.push((Api::V2, pattern.trim_end_matches('*').replace(HOST, host)));
+    }
+
+    if let Some((worker, grants)) = store.subject(sender).to_worker() {
+        for (site, ..) in grants.list_assigned(worker) {
+            prefixes.push((Api::V2, format!("{}/{site}/", layout::SITES_PREFIX)));
+            prefixes.push((Api::V2, layout::instances_prefix(site, "")));
+        }
     }
 
     if let Ok(rights) = store.rights(sender) {

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 
 use super::rights::{self, Scope};
 use super::{Position, Service, ServiceError};
+use crate::access::site_grants::SiteGrants;
 use crate::access::{Need, Principal, Rules, Subject, host_variable};
 use crate::consensus::WatchRest;
 use crate::consensus::input::WatchNotice;
@@ -42,6 +43,7 @@ pub(crate) struct Watch {
     host: Option<Box<str>>,
     /// The access rules under which the watch is authorized.
     rules: Arc<Rules>,
+    grants: Option<Arc<SiteGrants>>,
     interest: Interest,
     stream: bool,
     past: VecDeque<Arc<Event>>,
@@ -71,13 +73,15 @@ impl Service {
         let allowed = {
             let store = &self.applied().store;
             rights::may_read(store, &caller, &interest.path, scope).then(|| {
+                let subject = store.subject(&caller);
                 (
                     store.access().clone(),
-                    store.subject(&caller).host.map(Box::from),
+                    subject.host.map(Box::from),
+                    subject.grants.cloned(),
                 )
             })
         };
-        let (rules, host) = allowed.ok_or(ServiceError::Denied)?;
+        let (rules, host, grants) = allowed.ok_or(ServiceError::Denied)?;
 
         self.watches.fetch_add(1, Ordering::Relaxed);
         let mut watch = Watch {
@@ -85,6 +89,7 @@ impl Service {
             caller,
             host,
             rules,
+            grants,
             interest,
             stream,
             past: VecDeque::new(),
@@ -135,11 +140,15 @@ impl Watch {
     }
 
     fn may_read(&self, key: &str) -> bool {
-        let subject = Subject {
+        self.rules.allows(self.subject(), Need::Read, key)
+    }
+
+    fn subject(&self) -> Subject<'_> {
+        Subject {
             caller: &self.caller,
             host: self.host.as_deref(),
-        };
-        self.rules.allows(subject, Need::Read, key)
+            grants: self.grants.as_ref(),
+        }
     }
 
     /// Waits for the next event that the caller may read. Returns `None` when the watch has ended. Cancel safe.
@@ -194,9 +203,8 @@ impl Watch {
     }
 
     fn is_visible(&self, event: &Event) -> bool {
-        let caller = &self.caller;
-        let host = self.host.as_deref();
-        (self.interest).is_visible_to(Subject { caller, host }, &self.rules, event)
+        self.interest
+            .is_visible_to(self.subject(), &self.rules, event)
     }
 
     /// Returns whether the caller's permissions are unchanged since the watch began.
@@ -207,10 +215,18 @@ impl Watch {
                 return false;
             }
 
+            let subject = store.subject(&self.caller);
+            if subject.grants.map(Arc::as_ptr) != self.grants.as_ref().map(Arc::as_ptr) {
+                if !rights::has_same_assignments(self.subject(), subject) {
+                    return false;
+                }
+                self.grants = subject.grants.cloned();
+            }
+
             // End the watch if `${host}` now expands differently and a read permission uses it,
             // because that permission now covers different keys. This can happen on an upgrade to
             // cluster version 5, which introduced the expansion.
-            let host = store.subject(&self.caller).host;
+            let host = subject.host;
             if host != self.host.as_deref() {
                 let paths = self.rules.permissions(&self.caller).read;
                 if paths.iter().any(|path| path.contains(host_variable::HOST)) {

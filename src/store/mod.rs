@@ -74,6 +74,7 @@ use bytes::Bytes;
 
 use crate::access::Rules;
 use crate::access::hosts::Hosts;
+use crate::access::site_grants::SiteGrants;
 use crate::cluster::{ClusterVersion, Member, MemberId};
 use state::alarms::Alarms;
 use state::applied::Applied;
@@ -102,6 +103,8 @@ pub struct Store {
     idempotency: IdempotencyCache,
     access: Arc<Rules>,
     access_hash: u64,
+    /// The rights that are derived from the assignments of sites, or `None` without a site.
+    site_grants: Option<Arc<SiteGrants>>,
     hosts: Hosts,
     records: FleetRecords,
     alarms: Alarms,
@@ -143,6 +146,7 @@ impl Store {
             idempotency: IdempotencyCache::default(),
             access: Arc::default(),
             access_hash: codec::access_codec::hash_rules(&Rules::default()),
+            site_grants: None,
             hosts: Hosts::default(),
             records: FleetRecords::default(),
             alarms: Alarms::default(),
@@ -229,7 +233,7 @@ impl Store {
         self.alarms.iter()
     }
 
-    /// Recomputes the hash that is used to detect permission changes.
+    /// Recomputes the rights from sites, and the hash that is used to detect permission changes.
     fn update_access_hash(&mut self) {
         self.access_hash = codec::access_codec::hash_rules(&self.access);
         if let Some(grants) = self.v3.hash_grants() {
@@ -240,6 +244,9 @@ impl Store {
         // caller.
         if self.hosts.withdrawals > 0 {
             self.access_hash = encoding::hash::numbers([self.access_hash, self.hosts.withdrawals]);
+        }
+        if let Some(assignments) = self.derive_site_grants() {
+            self.access_hash = encoding::hash::numbers([self.access_hash, assignments]);
         }
     }
 

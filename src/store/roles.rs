@@ -1,15 +1,33 @@
 //! Resolution and validation of the `${host}` variable in the permissions of roles.
 
 use super::Store;
+use crate::access::hosts::KeyId;
 use crate::access::ranges::KeyRange;
 use crate::access::{Permissions, Principal, Refusal, Subject, host_variable};
 use crate::cluster::ClusterVersion;
 
 impl Store {
-    /// Pairs `caller` with the host name that `${host}` expands to in its permissions.
+    /// Pairs `caller` with the host name that `${host}` expands to in its permissions, and with
+    /// its rights from sites.
+    #[inline]
     pub(crate) fn subject<'a>(&'a self, caller: &'a Principal) -> Subject<'a> {
-        let host = self.find_host_name(caller);
-        Subject { caller, host }
+        let Principal::Host(identity) = caller else {
+            return Subject::from(caller);
+        };
+        self.describe_host(caller, identity.key)
+    }
+
+    fn describe_host<'a>(&'a self, caller: &'a Principal, key: KeyId) -> Subject<'a> {
+        let mut subject = Subject::from(caller);
+        if let Ok((name, enrolment)) = self.hosts.find(key)
+            && self.version >= ClusterVersion::V5
+        {
+            subject.host = Some(name);
+            if enrolment.token.is_some() {
+                subject.grants = self.site_grants.as_ref();
+            }
+        }
+        subject
     }
 
     /// Returns the value of `${host}` in the caller's permissions: the name under which the calling

@@ -3,8 +3,10 @@
 
 use std::cmp::Reverse;
 
-use super::{DETAIL_BYTES_MAX, Item, Level, UP_TO_DATE, clean};
+use super::{DETAIL_BYTES_MAX, Item, Level, NAME_BYTES_MAX, UP_TO_DATE, clean};
 use crate::fleet::hook_keys::{HookSource, RejectedHook, Rejection, SOURCE_NAME};
+use crate::fleet::hook_source::SiteSource;
+use crate::util::escape::escape_controls;
 
 /// The status that a host reports for `hooks-from` when it can read the hook definitions, but has
 /// rejected some of them.
@@ -17,21 +19,39 @@ const REJECTED_MAX: usize = 16;
 /// truncated key could not be matched to the change that wrote it.
 pub(super) const KEY_BYTES_MAX: usize = 4096;
 
+/// The maximum size of the diff of refused files, and the end of a diff that was longer.
+const DIFF_BYTES_MAX: usize = 16 << 10;
+const DIFF_CUT: &str = "\n...\n";
+
 impl HookSource {
     /// Builds the report item that shows whether this host can load its hook definitions from keys
     /// (`hooks-from`).
     pub(crate) fn into_item(self) -> Item {
         let worst = self.rejected.iter().map(RejectedHook::level).max();
+        let site = self.site.as_ref();
+        let site_fault = site.and_then(|site| site.fault.as_ref());
+        let is_starting = match site {
+            Some(site) => site.index == 0 || self.index == 0 && !self.prefixes.is_empty(),
+            None => self.index == 0,
+        };
         let (state, level) = match worst {
-            _ if self.fault.is_some() => ("failing", Level::Problem),
+            _ if self.fault.is_some() || site_fault.is_some() => ("failing", Level::Problem),
             Some(level) => (INCOMPLETE, level),
-            None if self.index == 0 => ("starting", Level::Ok),
+            None if is_starting => ("starting", Level::Ok),
             None => (UP_TO_DATE, Level::Ok),
         };
 
         let rejections = self.list_rejections().map(|(_, text)| text);
-        let details = Vec::from_iter(self.fault.iter().cloned().chain(rejections));
-        let labels = Vec::from_iter(self.prefixes.iter().map(|prefix| self.api.label(prefix)));
+        let mut details = Vec::from_iter(
+            self.fault
+                .iter()
+                .chain(site_fault)
+                .cloned()
+                .chain(rejections),
+        );
+        details.dedup();
+        let mut labels = Vec::from_iter(self.prefixes.iter().map(|prefix| self.api.label(prefix)));
+        labels.extend(site.map(|site| format!("site {}", site.name)));
 
         let mut item = Item::new(SOURCE_NAME, state, level)
             .with_key(labels.join(","))
@@ -65,10 +85,33 @@ impl HookSource {
         if let Some(fault) = &mut self.fault {
             clean(fault, DETAIL_BYTES_MAX);
         }
+        self.site.iter_mut().for_each(SiteSource::bound);
+    }
+}
+
+impl SiteSource {
+    fn bound(&mut self) {
+        clean(&mut self.name, NAME_BYTES_MAX);
+        if let Some(fault) = &mut self.fault {
+            clean(fault, DETAIL_BYTES_MAX);
+        }
+
+        if let Some(diff) = &mut self.refused_diff {
+            *diff = escape_controls(diff).into_owned();
+            if diff.len() > DIFF_BYTES_MAX {
+                diff.truncate(diff.floor_char_boundary(DIFF_BYTES_MAX - DIFF_CUT.len()));
+                diff.push_str(DIFF_CUT);
+            }
+        }
     }
 }
 
 impl Item {
+    /// Returns the status of the host's site, if this item is that of `hooks-from`.
+    pub(super) fn site_mut(&mut self) -> Option<&mut SiteSource> {
+        self.hooks_from.as_mut()?.site.as_mut()
+    }
+
     /// Describes the faults of an unhealthy item in a host's report, such as a hook or a service.
     pub(super) fn list_faults(&self) -> Vec<(Level, String)> {
         match &self.hooks_from {

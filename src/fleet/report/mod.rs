@@ -34,6 +34,7 @@ pub(crate) use self::failure::{
 pub(crate) use self::notices::{Drift, Notices};
 use crate::api::Api;
 pub(crate) use crate::fleet::hook_keys::HookSource;
+use crate::fleet::hook_source::SiteSource;
 pub(crate) use crate::fleet::rollout::StepOutput;
 use crate::fleet::rollout::progress::HookProgress;
 
@@ -410,9 +411,19 @@ impl Items {
             let mut source = item.hooks_from.clone()?;
             if matches!(item.state.as_str(), DEAD | NOT_RUNNING) {
                 source.fault = Some("its hook service is not running".to_owned());
+                if let Some(site) = &mut source.site {
+                    site.fault.clone_from(&source.fault);
+                }
             }
             Some(source)
         })
+    }
+
+    /// Returns the status of the site that the host has opted in to.
+    pub(crate) fn find_site(&self) -> Option<&SiteSource> {
+        self.hooks
+            .iter()
+            .find_map(|item| item.hooks_from.as_ref()?.site.as_ref())
     }
 
     fn without_hooks(&self) -> Self {
@@ -457,6 +468,9 @@ impl Items {
         for item in self.lists_mut().into_iter().flatten() {
             item.failure = None;
             item.removed_hooks.clear();
+            if let Some(site) = item.site_mut() {
+                site.refused_diff = None;
+            }
         }
     }
 }

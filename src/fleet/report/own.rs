@@ -247,6 +247,9 @@ pub(crate) fn summarize(mut items: Items) -> Vec<u8> {
         if let Some(source) = &mut item.hooks_from {
             source.index = 0;
         }
+        if let Some(site) = item.site_mut() {
+            site.index = 0;
+        }
         if let Some(follower) = &mut item.follower {
             follower.applied = 0;
         }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::access::site_layout;
 use crate::api::Api;
 
 /// The identifier of a rollout. Hosts take part in the same rollout if their hooks have the same
@@ -14,6 +15,21 @@ pub(crate) struct Group {
 }
 
 impl Group {
+    /// Returns the rollout of a site's service.
+    pub(crate) fn of_service(site: &str, service: &str) -> Self {
+        Self {
+            api: Api::V2,
+            key: site_layout::service_prefix(site, service),
+            hook: service.to_owned(),
+        }
+    }
+
+    /// Returns the name of a site if this rollout has the key and the name of one of its services.
+    pub(crate) fn to_site(&self) -> Option<&str> {
+        let (site, service) = site_layout::parse_service_prefix(&self.key)?;
+        (self.api == Api::V2 && service == self.hook).then_some(site)
+    }
+
     /// Returns the rollout's key for display, prefixed with `v3:` if it is a v3 key.
     pub(crate) fn label(&self) -> String {
         self.api.label(&self.key)

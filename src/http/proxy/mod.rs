@@ -104,7 +104,8 @@ impl ProxyApi {
                 RecordRoute::Query | RecordRoute::Progress
             ))
         );
-        let is_own = matches!(route, Some(route::Route::Records(route)) if route.is_own());
+        let is_own = matches!(route, Some(route::Route::Records(route)) if route.is_own())
+            || route == Some(route::Route::History(HistoryRoute::HookKeys));
         let is_own_renewal = route == Some(route::Route::OwnRenewal)
             && own_host::is_local(source, request.headers());
         let is_diff = matches!(

@@ -15,9 +15,10 @@ use crate::fleet::history::{
 };
 use crate::fleet::hook_keys::HookPrefixes;
 use crate::fleet::rollout::ChangeQueueQuery;
-use crate::http::ApiState;
+use crate::http::auth::own_host;
 use crate::http::http1::body;
 use crate::http::reply::{self, Reply};
+use crate::http::{ApiState, Source};
 use crate::service::Refused;
 use crate::service::authorship::find_author_or_member;
 use crate::service::history::HistoryFailure;
@@ -77,7 +78,7 @@ impl HistoryRoute {
 pub(crate) async fn handle(
     api: &ApiState,
     route: HistoryRoute,
-    caller: Principal,
+    (source, caller): (&Source, Principal),
     (request, body): (&Request<Incoming>, Bytes),
 ) -> Reply {
     let key = match idempotency::read_key(request.headers()) {
@@ -87,11 +88,46 @@ pub(crate) async fn handle(
     if request.method() == Method::POST && !body::is_json(request.headers()) {
         return reply::rejected(Rejection::NotJson, api.index());
     }
-    match respond(api, route, caller, (request, body), key).await {
+
+    if route == HistoryRoute::HookKeys
+        && let Some(site) = request
+            .uri()
+            .query()
+            .and_then(|query| query.strip_prefix("site="))
+    {
+        let host = match own_host::identify(api, source, request) {
+            Ok(host) => host,
+            Err(denied) => return reply::denied_message(&denied),
+        };
+        return to_reply(list_site_hooks(api, caller, site, host, request).await);
+    }
+    to_reply(respond(api, route, caller, (request, body), key).await)
+}
+
+pub(super) fn to_reply(result: Result<Bytes, HistoryFailure>) -> Reply {
+    match result {
         Ok(json) => reply::json(json),
         Err(HistoryFailure::Refused(refusal)) => reply::refused_history(refusal),
         Err(HistoryFailure::Unavailable(refused)) => reply::refused_message(refused),
     }
+}
+
+async fn list_site_hooks(
+    api: &ApiState,
+    caller: Principal,
+    site: &str,
+    host: String,
+    request: &Request<Incoming>,
+) -> Result<Bytes, HistoryFailure> {
+    let service = &api.service;
+    check_keyspace(api.hides_v2_keys(&caller, request).then_some(Api::V2))?;
+    service.check_peers(&api.member.name, &api.member.tls)?;
+    encode(
+        service
+            .read_site_hooks(caller, site.to_owned(), host)
+            .await?,
+    )
+    .await
 }
 
 async fn respond(
@@ -158,7 +194,7 @@ fn parse_after(query: &str) -> Result<Option<u64>, ChangeRefusal> {
 }
 
 /// Fails if the keyspace that a request uses at an address without the v2 API is that of v2.
-fn check_keyspace(used: Option<Api>) -> Result<(), ChangeRefusal> {
+pub(super) fn check_keyspace(used: Option<Api>) -> Result<(), ChangeRefusal> {
     if used == Some(Api::V2) {
         return Err(ChangeRefusal::Invalid(
             "the v2 keys are off at this address (see enable-v2): choose the keys of etcd 3 with 'api: v3' in a file, or with \
@@ -204,7 +240,9 @@ async fn parse<T: DeserializeOwned + Send + 'static>(body: Bytes) -> Result<T, H
     Ok(parsed.map_err(|error| ChangeRefusal::Invalid(format!("invalid body: {error}")))?)
 }
 
-async fn encode(value: impl Serialize + Send + 'static) -> Result<Bytes, HistoryFailure> {
+pub(super) async fn encode(
+    value: impl Serialize + Send + 'static,
+) -> Result<Bytes, HistoryFailure> {
     let encoded = tokio::task::spawn_blocking(move || json::encode(&value)).await;
     let mut json = encoded.map_err(|_| Refused::Stopping)?;
     json.extend_from_slice(b"\n");

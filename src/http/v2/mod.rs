@@ -19,6 +19,7 @@ pub(super) mod nodes;
 pub mod params;
 pub(super) mod records;
 pub(super) mod renewals;
+pub(super) mod sites;
 pub(super) mod stats;
 pub(super) mod transaction;
 pub(super) mod watching;

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 pub(super) use self::presence::FollowerSurvey;
 use self::presence::{is_away, is_running};
-use super::rollout_rights::{identify_sender, may_follow, may_use_key};
+use super::rollout_rights::{identify_sender, may_announce, may_follow, may_use_key};
 use super::{Service, ServiceError};
 use crate::access::Principal;
 use crate::access::ranges::Permission;
@@ -69,7 +69,7 @@ impl Service {
         query: &FollowerQuery,
     ) -> Result<FollowerProgress, ServiceError> {
         let store = self.applied().store.clone();
-        if !may_use_key(&store, caller, Permission::Write, query.api, &query.key) {
+        if !may_announce(&store, caller, query.api, &query.key) {
             return Err(ServiceError::Denied);
         }
 

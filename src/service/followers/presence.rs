@@ -8,6 +8,7 @@ use crate::fleet::report::{DEAD, FollowerFacts, Item, NOT_RUNNING, Report, UNKNO
 use crate::fleet::rollout::KeyScope;
 use crate::fleet::rollout::coordinator::ObservedFollower;
 use crate::fleet::rollout::state::{FleetState, FollowerPresence, FollowerRecord};
+use crate::fleet::site::layout;
 use crate::store::Store;
 
 /// The maximum number of one service's instances that are taken from a follower's list. The limit
@@ -182,8 +183,14 @@ pub(super) fn is_away(report: &Report, hook: &str, record: &FollowerRecord) -> b
 
     // A hook that is stopped, or whose file is invalid, reports its progress but no follower. A
     // removed hook reports neither.
+    let is_of_site = item
+        .source
+        .as_deref()
+        .and_then(layout::parse_hook_key)
+        .is_some();
     item.progress.as_ref().is_some_and(|progress| {
-        !progress.has_rollout && (progress.inability.is_some() || !is_running(item))
+        let may_be_follower = is_of_site || !progress.has_rollout;
+        may_be_follower && (progress.inability.is_some() || !is_running(item))
     })
 }
 

@@ -42,5 +42,6 @@ impl Store {
         }
 
         self.version = self.version.max(version);
+        self.refresh_sites();
     }
 }

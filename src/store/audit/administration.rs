@@ -174,6 +174,8 @@ impl Store {
             return;
         }
 
+        self.doubt_all_assignments();
+
         // Make the record IDs jump ahead, so that no ID of the old cluster is reused.
         let last = self.audit.last_id;
         self.audit.last_id = self.skip_ids(last, now);

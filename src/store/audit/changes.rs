@@ -12,7 +12,9 @@ use crate::access::{Author, Principal};
 use crate::api::Api;
 use crate::fleet::history::{ByteString, ChangeRefusal, UndoRequest};
 use crate::fleet::rollout::KeyScope;
-use crate::fleet::rollout::coordinator::{ChangeHistory, KeyChange, UndoObjection, ValueChange};
+use crate::fleet::rollout::coordinator::{
+    ChangeHistory, KeyChange, Reassignment, UndoObjection, ValueChange,
+};
 use crate::store::encoding::hash;
 use crate::store::{Event, Interest, Path, SCAN_MAX, Store};
 
@@ -56,6 +58,11 @@ impl ChangeHistory for Store {
         self.search_unrecorded(scope, after, until)
     }
 
+    fn list_reassignments(&self, id: u64) -> Vec<Reassignment> {
+        let record = self.audit.find(id).unwrap_or_default();
+        self.compare_assignments(&record)
+    }
+
     fn check_undo(&self, id: u64) -> Result<(), UndoObjection> {
         let Err(refusal) = self.plan_automatic_undo(id) else {
             return Ok(());
@@ -94,6 +101,7 @@ impl Store {
 
         self.write_keys(&mut record, &author, events);
         self.append_record(record);
+        self.refresh_sites();
         true
     }
 
@@ -220,6 +228,7 @@ fn to_change(record: AuditRecord) -> KeyChange {
         is_write: !record.is_apply() && record.undoes.is_none(),
         undo_on_failure: record.undo_as.is_some(),
         undoes: record.undoes,
+        first: record.first,
         keys: keys.collect(),
     }
 }

@@ -23,11 +23,12 @@ pub(super) const RECORD: u8 = 6;
 pub(super) const PROOF: u8 = 7;
 
 /// The type tags of the encodings of the `apply` command. Each encoding adds fields to the previous one. The second and
-/// third need cluster version 6, and the last needs version 7.
+/// third need cluster version 6, and the last two need version 7.
 const APPLY: u8 = 1;
 const APPLY_WITH_OPTIONS: u8 = 5;
 const APPLY_WITH_HOOKS: u8 = 6;
 const APPLY_AFTER: u8 = 7;
+const APPLY_FIRST: u8 = 8;
 
 /// The type tag of the command that marks a key as secret. It needs cluster version 7.
 const MARK_SECRET: u8 = 20;
@@ -62,7 +63,9 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
     match &command.order {
         HistoryOperation::Apply(request) => {
             let wanted = &request.wanted;
-            let order = if request.after.is_some() {
+            let order = if request.first.is_some() {
+                APPLY_FIRST
+            } else if request.after.is_some() {
                 APPLY_AFTER
             } else if !wanted.hook_prefixes.is_empty() {
                 APPLY_WITH_HOOKS
@@ -88,6 +91,10 @@ pub(crate) fn encode_history_command(command: &HistoryCommand) -> Bytes {
             put_bytes(out, request.message.as_bytes());
             if order != APPLY {
                 out.extend([request.undo_on_failure, request.secret].map(u8::from));
+            }
+            if let Some(host) = &request.first {
+                put_bytes(out, host.as_bytes());
+                out.push(request.after.is_some().into());
             }
             if let Some(after) = request.after {
                 put_number(out, after);
@@ -118,7 +125,7 @@ pub(in crate::store) fn decode_history_command(
     let caller = caller(reader)?;
 
     let order = match reader.byte()? {
-        order @ (APPLY | APPLY_WITH_OPTIONS | APPLY_WITH_HOOKS | APPLY_AFTER) => {
+        order @ (APPLY | APPLY_WITH_OPTIONS | APPLY_WITH_HOOKS | APPLY_AFTER | APPLY_FIRST) => {
             HistoryOperation::Apply(ApplyRequest {
                 wanted: WantedKeys {
                     api: read_api(reader)?,
@@ -137,7 +144,10 @@ pub(in crate::store) fn decode_history_command(
                 message: read_text(reader)?,
                 undo_on_failure: order != APPLY && reader.flag()?,
                 secret: order != APPLY && reader.flag()?,
-                after: (order == APPLY_AFTER)
+                first: (order == APPLY_FIRST)
+                    .then(|| read_text(reader))
+                    .transpose()?,
+                after: (order == APPLY_AFTER || order == APPLY_FIRST && reader.flag()?)
                     .then(|| reader.number())
                     .transpose()?,
             })
@@ -199,10 +209,13 @@ pub(super) fn encode_record(record: &AuditRecord) -> Bytes {
             put_caller(out, caller);
         }
 
-        if !record.proven_before.is_empty() {
+        if !record.proven_before.is_empty() || record.first.is_some() {
             for diff in &record.keys {
                 out.push(record.proven_before.contains(&diff.key).into());
             }
+        }
+        if let Some(host) = &record.first {
+            put_bytes(out, host.as_bytes());
         }
     }
     encoded.into_boxed_slice().into()
@@ -241,6 +254,7 @@ pub(super) fn decode_record(encoded: &Bytes) -> Result<AuditRecord, Malformed> {
         since: None,
         undo_as: None,
         proven_before: BTreeSet::new(),
+        first: None,
     };
 
     if reader.left() > 0 {
@@ -253,6 +267,9 @@ pub(super) fn decode_record(encoded: &Bytes) -> Result<AuditRecord, Malformed> {
                 record.proven_before.insert(diff.key.clone());
             }
         }
+    }
+    if reader.left() > 0 {
+        record.first = Some(read_text(reader)?);
     }
     whole.end()?;
     Ok(record)

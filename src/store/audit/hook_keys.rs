@@ -55,17 +55,23 @@ impl Store {
             }
         }
 
-        let keys = found.into_iter().map(|(key, stored)| HookKey {
-            distrust: self.find_distrust(api, &key, &stored),
-            is_secret: self.audit.is_secret(api, &key),
-            key: key.to_text().into_owned(),
-            modified: stored.modified,
-            value: stored.value,
-        });
+        let keys = found
+            .into_iter()
+            .map(|(key, stored)| self.to_hook_key(api, &key, stored));
         Ok(HookKeys {
             index: self.position_in(api),
             keys: keys.collect(),
         })
+    }
+
+    pub(super) fn to_hook_key(&self, api: Api, key: &[u8], stored: StoredKey) -> HookKey {
+        HookKey {
+            distrust: self.find_distrust(api, key, &stored),
+            is_secret: self.audit.is_secret(api, key),
+            key: String::from_utf8_lossy(key).into_owned(),
+            modified: stored.modified,
+            value: stored.value,
+        }
     }
 
     fn find_distrust(&self, api: Api, key: &[u8], stored: &StoredKey) -> Option<Distrust> {

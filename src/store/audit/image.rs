@@ -1,5 +1,7 @@
 //! Encodes the audit log for snapshots, and computes the audit log's hash.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::codec::{
@@ -142,6 +144,13 @@ impl AuditLog {
                 }
             }
         }
+        if reader.left() > 0 {
+            for _ in 0..reader.length()? {
+                Arc::make_mut(&mut self.head)
+                    .deliberate_sites
+                    .insert(read_text(reader)?);
+            }
+        }
         fields.end()
     }
 }
@@ -183,12 +192,20 @@ fn encode_head(log: &AuditLog) -> Bytes {
         .prefixes
         .iter()
         .any(|known| !known.secret.is_empty());
-    if has_secrets {
+    let sites = &log.head.deliberate_sites;
+    if has_secrets || !sites.is_empty() {
         for known in &log.head.prefixes {
             put_length(out, known.secret.iter().len());
             for prefix in known.secret.iter() {
                 put_bytes(out, prefix.as_bytes());
             }
+        }
+    }
+
+    if !sites.is_empty() {
+        put_length(out, sites.len());
+        for site in sites {
+            put_bytes(out, site.as_bytes());
         }
     }
     encoded.into()

@@ -1,7 +1,7 @@
 //! Stores the audit log: its records, and the key prefixes whose changes it records. Old records
 //! are evicted to bound the log's size.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -58,7 +58,7 @@ pub(super) struct KnownPrefixes {
 }
 
 /// The audit settings of key prefixes, and the results of recent commands. The results are kept to
-/// recognize retries. Only a [`HistoryCommand`](super::HistoryCommand) changes this state.
+/// recognize retries.
 #[derive(Clone, Default)]
 pub(super) struct AuditHead {
     /// The audit settings of key prefixes, such as whether their changes are recorded. There is one
@@ -66,6 +66,9 @@ pub(super) struct AuditHead {
     pub(super) prefixes: [KnownPrefixes; 2],
     /// The idempotency tokens and results of recent commands, oldest first.
     pub(super) results: Vector<([u64; 2], AppliedChange)>,
+    /// The sites whose assignments were last written or removed by an apply or an undo, later than
+    /// any restore. Empty below cluster version 7.
+    pub(super) deliberate_sites: BTreeSet<String>,
 }
 
 /// The replicated history of who changed keys and cluster settings. A clone is cheap.

@@ -14,6 +14,7 @@
 //! - `unrecorded`: finding the changes of keys that the audit log lacks.
 //! - `proofs`: tracking which values have an authenticated author.
 //! - `hook_keys`: reading hook definitions, and whether their author was authenticated.
+//! - `sites`, `site_reads`: deriving rights from the assignments of sites, and reading their keys.
 //! - `query`: reading the records that a caller may see.
 //! - `codec`, `image`: the encodings for the Raft log and for snapshots.
 
@@ -32,6 +33,8 @@ mod preview;
 mod proofs;
 mod query;
 mod record;
+mod site_reads;
+mod sites;
 #[cfg(test)]
 mod tests;
 mod unrecorded;

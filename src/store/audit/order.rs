@@ -21,6 +21,8 @@ use crate::fleet::history::{
 use crate::store::mvcc::{self, Op, Operation};
 use crate::store::{Alarm, Command, CommandId, Content, Event, Path, Store};
 
+const HOST_BYTES_MAX: usize = 255;
+
 impl Store {
     /// Fails unless the cluster version supports the audit log.
     pub(crate) fn check_audit_log(&self) -> Result<(), ChangeRefusal> {
@@ -130,6 +132,7 @@ impl Store {
             result.id = Some(self.append_record(record));
         }
         self.audit.keep_result(command.token, result);
+        self.refresh_sites();
     }
 
     /// Applies the key changes that `record` lists. Also fills in `record.since` and
@@ -152,6 +155,7 @@ impl Store {
             Api::V3 => self.change_keyspace(&record.keys),
         }
         self.prove_order(record, caller);
+        self.note_applied_assignments(record, caller);
     }
 
     /// Authorizes and checks a command, and returns the audit record with the key changes that it would make.
@@ -201,6 +205,14 @@ impl Store {
             )));
         }
 
+        if let Some(host) = &request.first
+            && (!self.has_sites() || !(1..=HOST_BYTES_MAX).contains(&host.len()))
+        {
+            return Err(ChangeRefusal::Invalid(format!(
+                "choosing the first host needs cluster version 7, and a name of 1 to {HOST_BYTES_MAX} bytes"
+            )));
+        }
+
         let wanted = &request.wanted;
         if !wanted.hook_prefixes.is_empty() && !self.has_coordinator() {
             return Err(ChangeRefusal::NoProofs);
@@ -230,6 +242,7 @@ impl Store {
             prefixes: wanted.prefixes.clone(),
             keys: planned.keys,
             undo_as: request.undo_on_failure.then(|| caller.clone()),
+            first: request.first.clone(),
             ..AuditRecord::default()
         })
     }

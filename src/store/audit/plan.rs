@@ -120,6 +120,8 @@ impl Store {
     ///
     /// Returns `None` if `key` defines no hook or already has an authenticated author. Also returns
     /// `None` if `caller` does not count as authenticated.
+    ///
+    /// The assignments of a site are also rewritten if no apply or undo has confirmed them.
     fn plan_rewrite(
         &self,
         caller: &Principal,
@@ -131,7 +133,10 @@ impl Store {
             .hook_prefixes
             .iter()
             .any(|prefix| is_at_or_below(key, prefix));
-        if !is_hook || !self.can_prove(caller) || self.is_proven(wanted.api, key, stored) {
+        if !is_hook || !self.can_prove(caller) {
+            return None;
+        }
+        if self.is_proven(wanted.api, key, stored) && !self.awaits_apply(wanted.api, key) {
             return None;
         }
 
@@ -263,6 +268,8 @@ impl Store {
         for prefix in written.filter_map(|diff| prefixes.find(&diff.key)) {
             shrunk.remove(prefix);
         }
+        // A site without secrets is ordinary.
+        shrunk.retain(|prefix| !self.is_secrets_prefix(record.api, prefix));
 
         let mut budget = COMPARED_MAX;
         let emptied = shrunk.into_iter().find(|prefix| {

@@ -53,6 +53,8 @@ pub(super) struct AuditRecord {
     /// Hosts accept a hook definition only from such an author. An undo uses this set to decide
     /// which of the restored values can count as authenticated.
     pub(super) proven_before: BTreeSet<ByteString>,
+    /// The host that tries the change first. It is stored from cluster version 7 on.
+    pub(super) first: Option<String>,
 }
 
 impl RecordClass {

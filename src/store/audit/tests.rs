@@ -3,6 +3,7 @@
 mod changes;
 mod proofs;
 mod secrets;
+mod sites;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -251,6 +251,8 @@ impl Store {
         // Record authorship, because hosts run a hook that is defined in a key only if its author
         // was authenticated.
         let proven_before = self.prove_write(api, &written, authorship);
+        self.note_written_assignments(api, &written);
+
         let mut diffs = written
             .into_iter()
             .filter_map(|WrittenKey { key, before, after }| compare(key, before, after));

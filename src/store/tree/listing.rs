@@ -5,7 +5,7 @@ use std::sync::Arc;
 use imbl::OrdMap;
 
 use super::node::Node;
-use super::walk::Shown;
+use super::walk::{ListingHost, Shown};
 use crate::access::{Rules, Subject};
 use crate::store::{ClusterTime, NodeView, Path, Step, Walk};
 
@@ -58,8 +58,19 @@ impl FoundNode {
         caller: impl Into<Subject<'a>>,
         rules: &Arc<Rules>,
     ) -> Self {
-        let Subject { caller, host } = caller.into();
-        self.shown.host = host.filter(|_| self.is_directory()).map(Box::from);
+        let Subject {
+            caller,
+            host,
+            grants,
+        } = caller.into();
+        if let Some(name) = host
+            && self.is_directory()
+        {
+            self.shown.host = Some(Box::new(ListingHost {
+                name: name.into(),
+                grants: grants.cloned(),
+            }));
+        }
         self.shown.caller = rules.enabled.then(|| (rules.clone(), caller.clone()));
         self
     }

@@ -7,6 +7,7 @@ use imbl::OrdMap;
 
 use super::children_after;
 use super::node::Node;
+use crate::access::site_grants::SiteGrants;
 use crate::access::{Need, Principal, Rules, Subject};
 use crate::store::{ClusterTime, NodeView, Path};
 
@@ -22,8 +23,15 @@ pub(crate) struct Shown {
     /// The access rules and the caller, used to hide the keys that the caller may not read. `None`
     /// disables this filter.
     pub(crate) caller: Option<(Arc<Rules>, Principal)>,
-    /// The host name that `${host}` expands to in the caller's permissions.
-    pub(crate) host: Option<Box<str>>,
+    /// Boxed, because every read moves this filter, and few reads are listings by a host.
+    pub(crate) host: Option<Box<ListingHost>>,
+}
+
+/// The enrolled host that has requested a listing.
+pub(crate) struct ListingHost {
+    /// The name that `${host}` expands to in the caller's permissions.
+    pub(crate) name: Box<str>,
+    pub(crate) grants: Option<Arc<SiteGrants>>,
 }
 
 /// One step of a depth-first listing. A node's descendants come between its `Begin` and `End` steps.
@@ -183,7 +191,12 @@ impl Shown {
     fn includes(&self, path: &Path) -> bool {
         let may_read = |(rules, caller): &(Arc<Rules>, Principal)| {
             let host = self.host.as_deref();
-            rules.allows(Subject { caller, host }, Need::Read, path.text())
+            let subject = Subject {
+                caller,
+                host: host.map(|host| &*host.name),
+                grants: host.and_then(|host| host.grants.as_ref()),
+            };
+            rules.allows(subject, Need::Read, path.text())
         };
         (self.hidden || !path.is_hidden()) && self.caller.as_ref().is_none_or(may_read)
     }

@@ -280,7 +280,9 @@ fn observe_instance(
                 .hooks_of(host)
                 .any(|(_, participant)| participant.has_turn())
     };
-    let is_forgotten = if instance.health == Health::Released {
+    let is_forgotten = if evidence.observed.hook_reports.is_retired(host, key) {
+        !evidence.is_announced(key)
+    } else if instance.health == Health::Released {
         !evidence.is_announced(key) && !state.is_migrating
     } else if instance.health == Health::Stopped {
         // An unfinished change waits for its services even without a turn. Only this record can

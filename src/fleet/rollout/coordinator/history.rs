@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::placement::Reassignment;
 use crate::api::Api;
 use crate::fleet::rollout::state::FleetState;
 use crate::fleet::rollout::{KeyScope, is_same_service};
@@ -21,6 +22,9 @@ pub(crate) trait ChangeHistory {
     /// Lists the keys in `scope` whose values differ between the indexes `after` and `until`,
     /// although no recorded change accounts for that. Includes keys with a TTL or a lease.
     fn list_unrecorded_keys(&self, scope: &KeyScope, after: u64, until: u64) -> Vec<String>;
+
+    /// Lists the services of sites that hosts have gained or lost by change `id`.
+    fn list_reassignments(&self, id: u64) -> Vec<Reassignment>;
 
     /// Checks that the author of change `id` could undo it now, and returns the reason if not.
     fn check_undo(&self, id: u64) -> Result<(), UndoObjection>;
@@ -44,6 +48,8 @@ pub(crate) struct KeyChange {
     /// Whether the change is an ordinary write, as opposed to an apply or an undo.
     pub(crate) is_write: bool,
     pub(crate) undo_on_failure: bool,
+    /// The host that tries the change before the other healthy hosts.
+    pub(crate) first: Option<String>,
     /// The ID of the earlier change that this change undoes.
     pub(crate) undoes: Option<u64>,
     pub(crate) keys: BTreeMap<String, ValueChange>,

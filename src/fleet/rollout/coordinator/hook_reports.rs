@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use super::placement::Placement;
+use crate::access::site_layout;
 use crate::api::Api;
 use crate::fleet::hook_source::HookSource;
 use crate::fleet::rollout::{Group, HookProgress};
@@ -13,6 +15,8 @@ pub(crate) struct HookReports {
     /// Whether this member has only just begun to collect reports. If so, a missing or stale report
     /// does not mean that the host is down.
     pub(crate) is_incomplete: bool,
+    /// The services that the hosts should report, by site.
+    pub(crate) sites: BTreeMap<String, Placement>,
 }
 
 /// The status of the state hooks in one host's report.
@@ -29,6 +33,7 @@ pub(crate) struct ReportedHooks {
     /// Whether the host is authenticated and may read its `hooks-from` prefixes. Only then can its
     /// rejection of a hook definition trigger an automatic undo.
     pub(crate) is_source_trusted: bool,
+    pub(crate) site: Option<ReportedSite>,
     /// The key that stores each hook's definition, by hook name. Hooks defined in local files have no entry.
     pub(crate) hook_keys: BTreeMap<String, String>,
 }
@@ -38,4 +43,48 @@ pub(crate) struct ReportedHook {
     pub(crate) progress: HookProgress,
     /// Whether the host is authenticated and may read the hook's keys. Only then can the hook's failure cause an undo.
     pub(crate) is_trusted: bool,
+}
+
+/// The site that a host has opted in to.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ReportedSite {
+    pub(crate) name: String,
+    /// The host's progress in loading the hooks of the site.
+    pub(crate) source: HookSource,
+    /// Whether the host is authenticated, and may read the site's assignments.
+    pub(crate) is_trusted: bool,
+}
+
+impl HookReports {
+    /// Returns whether `host` has opted in to `site`, or may have because its report is missing.
+    pub(super) fn may_be_in_site(&self, host: &str, site: &str) -> bool {
+        self.hosts
+            .get(host)
+            .is_none_or(|report| report.find_site(site).is_some())
+    }
+
+    /// Returns whether a site has taken the instance with the normalized `key` from `host`, and no
+    /// retirement of it is under way.
+    pub(super) fn is_retired(&self, host: &str, key: &str) -> bool {
+        if self.sites.is_empty() {
+            return false;
+        }
+        let key = format!("/{key}");
+        let Some((site, service, _)) = site_layout::parse_instance_key(&key) else {
+            return false;
+        };
+
+        let has_hook =
+            |report: &ReportedHooks| !report.is_silent && report.hook_keys.contains_key(service);
+        self.sites
+            .get(site)
+            .is_some_and(|placement| placement.excludes(service, host))
+            && !self.hosts.get(host).is_some_and(has_hook)
+    }
+}
+
+impl ReportedHooks {
+    pub(super) fn find_site(&self, name: &str) -> Option<&ReportedSite> {
+        self.site.as_ref().filter(|site| site.name == name)
+    }
 }

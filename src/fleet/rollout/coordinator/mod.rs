@@ -27,6 +27,7 @@ mod listing;
 mod observations;
 mod operator;
 mod pauses;
+mod placement;
 mod queue;
 mod redundancy;
 mod repetition;
@@ -39,15 +40,16 @@ mod watch;
 
 use std::time::Duration;
 
-pub(crate) use self::changes::{FleetHooks, OrderRequest, list_halt_suspects};
+pub(crate) use self::changes::{Departure, FleetHooks, OrderRequest, list_halt_suspects};
 pub(crate) use self::followers::FOLLOWER_GRACE;
 pub(crate) use self::history::{ChangeHistory, KeyChange, UndoObjection, ValueChange};
-pub(crate) use self::hook_reports::{HookReports, ReportedHook, ReportedHooks};
+pub(crate) use self::hook_reports::{HookReports, ReportedHook, ReportedHooks, ReportedSite};
 use self::observations::Evidence;
 pub(crate) use self::observations::{
     Announcement, AnnouncerState, Observations, ObservedFollower, ObservedHost, ObservedService,
     SILENCE,
 };
+pub(crate) use self::placement::{Placement, Reassignment};
 use self::queue::Answer;
 pub(crate) use self::queue::Queue;
 pub(crate) use self::repetition::confirm_repetition;

@@ -17,6 +17,12 @@ pub(crate) struct ChangeRecord {
     /// (manual or automatic).
     pub(crate) is_write: bool,
     pub(crate) undo_on_failure: bool,
+    /// The host that tries the change before the other healthy hosts.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) first: Option<String>,
+    /// The rollouts in which the other hosts still wait for `first`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) awaiting_first: BTreeSet<Group>,
     /// Whether the cluster was restored from a backup during the change. If so, a hook's failure
     /// may be due to writes that the restore lost.
     pub(crate) was_restored: bool,
@@ -43,6 +49,9 @@ pub(crate) struct CoveredHooks {
     /// keys that the host failed to apply.
     pub(crate) earlier_failures: BTreeMap<String, u64>,
     pub(crate) trial: Trial,
+    /// The value of [`HookResult::changed`] for each host, once the outcome is final.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) changed: BTreeMap<String, bool>,
 }
 
 /// The progress of one hook in applying a change. It is stored so that the change's outcome can
@@ -114,6 +123,7 @@ impl ChangeRecord {
                     hosts: BTreeSet::from([host.to_owned()]),
                     earlier_failures: BTreeMap::new(),
                     trial: Trial::Untried,
+                    changed: BTreeMap::new(),
                 };
                 self.covered.insert(position, hooks);
             }

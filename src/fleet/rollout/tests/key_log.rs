@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::api::Api;
 use crate::fleet::rollout::KeyScope;
-use crate::fleet::rollout::coordinator::{ChangeHistory, KeyChange, UndoObjection, ValueChange};
+use crate::fleet::rollout::coordinator::{
+    ChangeHistory, KeyChange, Reassignment, UndoObjection, ValueChange,
+};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KeyLog {
@@ -14,6 +16,8 @@ pub(crate) struct KeyLog {
     pub(crate) untracked: BTreeMap<(Api, String), u64>,
     /// The index of the last change of each key with a TTL or a lease.
     pub(crate) temporary: BTreeMap<String, u64>,
+    /// The reassignments of each change, by its ID.
+    pub(crate) reassignments: BTreeMap<u64, Vec<Reassignment>>,
 }
 
 impl KeyLog {
@@ -60,6 +64,10 @@ impl ChangeHistory for KeyLog {
             after < *index && *index <= until && scope.watches(scope.api, key)
         });
         changed.into_keys().collect()
+    }
+
+    fn list_reassignments(&self, id: u64) -> Vec<Reassignment> {
+        self.reassignments.get(&id).cloned().unwrap_or_default()
     }
 
     fn check_undo(&self, id: u64) -> Result<(), UndoObjection> {

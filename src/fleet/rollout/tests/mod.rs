@@ -1,5 +1,6 @@
 //! The rules, case by case. A case runs against every cluster version that it applies to.
 
+mod assignments;
 mod blame;
 mod followers;
 mod halts;

@@ -27,7 +27,7 @@ pub(crate) struct FleetHooks<'a> {
 /// One host's hook, with its rollout record and its latest report, where those exist.
 #[derive(Clone, Copy)]
 pub(crate) struct KnownHook<'a> {
-    fleet: FleetHooks<'a>,
+    pub(super) fleet: FleetHooks<'a>,
     pub(super) group: &'a Group,
     pub(super) host: &'a str,
     pub(super) registered: Option<(&'a Rollout, &'a Participant)>,
@@ -110,7 +110,7 @@ impl<'a> KnownHook<'a> {
     /// a different keyspace (v2 or v3) than the keys that the hook watches.
     pub(super) fn hook_key(&self) -> Option<&'a String> {
         let report = self.report()?;
-        if report.source.as_ref()?.api != self.group.api {
+        if report.source.as_ref()?.api != self.group.api && self.find_placement().is_none() {
             return None;
         }
         report.hook_keys.get(&self.group.hook)
@@ -151,6 +151,9 @@ impl<'a> KnownHook<'a> {
     fn loading_source(&self) -> Option<&'a HookSource> {
         if self.group.hook != SOURCE_NAME || self.reported.is_some() {
             return None;
+        }
+        if let Some((site, _)) = self.find_loaded_service() {
+            return Some(&site.source);
         }
         self.report()?
             .source
@@ -209,7 +212,11 @@ impl<'a> KnownHook<'a> {
     /// Returns the hook's progress in applying a key change. `since` is the store index just before
     /// that change.
     pub(crate) fn rate(&self, since: u64) -> HookResult {
-        self.add_order(self.rate_files(since), since)
+        let mut result = self.add_order(self.rate_files(since), since);
+        if result.stage == HookStage::Applied {
+            result.changed = self.find_effect(since);
+        }
+        result
     }
 
     /// Returns the same progress as [`Self::rate`], but ignores removals that the hook has deferred.
@@ -220,6 +227,7 @@ impl<'a> KnownHook<'a> {
         }
 
         let result = match self.registered {
+            _ if self.is_leaving() => self.rate_departure(since),
             Some((rollout, participant)) => self.rate_steps(rollout, participant, since),
             None => self.rate_report(since),
         };
@@ -277,7 +285,10 @@ impl<'a> KnownHook<'a> {
             .failure
             .as_ref()
             .is_some_and(|failure| failure.first_index <= since);
-        if result.applied > since && !was_failing {
+        // A site's hook proves its success by a step. After a rebuild, its report may still have an
+        // index of the old cluster.
+        let needs_step = self.find_placement().is_some();
+        if result.applied > since && !was_failing && !needs_step {
             self.at(HookStage::Applied)
         } else if !report.is_silent {
             self.rate_attempts(&result, since)
@@ -309,13 +320,14 @@ impl<'a> KnownHook<'a> {
                 self.because(HookStage::Unchecked, &hook.explain())
             }
             Some(hook) => self.because(HookStage::Failed, &hook.explain()),
+            None if self.awaits_start() => self.at(HookStage::Waiting),
             None => self.at(HookStage::Applied),
         }
     }
 
     /// Determines a hook's stage in applying a change, from its newest result. `since` is the
     /// store index just before the change.
-    fn rate_attempts(&self, result: &HostResult<'_>, since: u64) -> HookResult {
+    pub(super) fn rate_attempts(&self, result: &HostResult<'_>, since: u64) -> HookResult {
         if let Some(reason) = result.inability {
             return self.because(HookStage::Unable, reason);
         }
@@ -539,6 +551,7 @@ impl<'a> KnownHook<'a> {
                 .registered
                 .map(|(_, participant)| participant.state.phase()),
             reason: None,
+            changed: None,
         }
     }
 

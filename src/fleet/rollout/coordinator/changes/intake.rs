@@ -7,7 +7,7 @@ use super::hooks::FleetHooks;
 use super::sources::may_lack_loads;
 use super::trials;
 use super::unreported::covers_unreported;
-use crate::fleet::rollout::coordinator::history::KeyChange;
+use crate::fleet::rollout::coordinator::history::{ChangeHistory, KeyChange};
 use crate::fleet::rollout::coordinator::observations::Observations;
 use crate::fleet::rollout::coordinator::pauses;
 use crate::fleet::rollout::state::{ChangeRecord, FleetState, ParticipantState, Replacement};
@@ -73,9 +73,10 @@ pub(in crate::fleet::rollout::coordinator) fn take_new_changes(
             is_write: change.is_write,
             undo_on_failure: change.undo_on_failure,
             undoes: change.undoes,
+            first: change.first.clone(),
             ..ChangeRecord::default()
         };
-        if let Some(mut record) = cover_hooks(record, &change, fleet) {
+        if let Some(mut record) = cover_hooks(record, &change, fleet, observed.history) {
             if let Some(last_lost) = find_restored_halt(&before, &record) {
                 record.recover(last_lost);
             }
@@ -116,7 +117,7 @@ fn complete_coverage(state: &mut FleetState, fleet: FleetHooks<'_>, observed: &O
 
     for (&id, record) in incomplete {
         let change = observed.history.find_change(id).unwrap_or_default();
-        match cover_hooks(record.clone(), &change, fleet) {
+        match cover_hooks(record.clone(), &change, fleet, observed.history) {
             Some(record) => state.changes.insert(id, record),
             None => state.changes.remove(&id),
         };
@@ -129,6 +130,7 @@ fn cover_hooks(
     mut record: ChangeRecord,
     change: &KeyChange,
     fleet: FleetHooks<'_>,
+    history: &dyn ChangeHistory,
 ) -> Option<ChangeRecord> {
     for hook in fleet.list() {
         if change.is_watched_by(&hook.scope()) {
@@ -136,9 +138,11 @@ fn cover_hooks(
         }
     }
     fleet.cover_loads(&mut record, change);
+    fleet.cover_site_loads(&mut record, change, history);
     fleet.cover_unreported(&mut record, change);
     record.lacks_reports = fleet.reports.is_incomplete;
     trials::observe(&mut record, fleet);
+    fleet.note_first(&mut record);
 
     let is_watched = record.lacks_reports || !record.covered.is_empty();
     is_watched.then_some(record)

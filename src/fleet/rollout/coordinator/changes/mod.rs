@@ -3,6 +3,8 @@
 //!
 //! - `intake` reads new changes from the history, and records which hooks watch their keys.
 //! - `sources` handles changes that modify hook definitions.
+//! - `sites` handles the services that a site gives to hosts, or takes from them.
+//! - `departure` decides when a host may retire a service of a site.
 //! - `unreported` handles the hooks that did not fit into a host's report.
 //! - `results` merges each hook's steps and reports.
 //! - `hooks` determines each hook's progress.
@@ -14,17 +16,20 @@
 //! - `order` decides which hooks of a change wait for each other.
 
 mod baseline;
+mod departure;
 mod hooks;
 mod intake;
 mod open;
 mod order;
 mod results;
+mod sites;
 mod sources;
 mod suspects;
 mod trials;
 mod unreported;
 mod verdict;
 
+pub(crate) use self::departure::Departure;
 pub(crate) use self::hooks::FleetHooks;
 pub(super) use self::intake::take_new_changes;
 pub(crate) use self::order::OrderRequest;
@@ -57,6 +62,7 @@ pub(super) fn observe(
         let mut change = old.clone();
         fleet.cover_loaded_hooks(&mut change);
         trials::observe(&mut change, fleet);
+        fleet.note_first(&mut change);
 
         // Stop deciding outcomes once an undo is scheduled, because the undo affects which changes
         // can be blamed for a failure. The remaining changes are evaluated in the coordinator's
@@ -71,6 +77,8 @@ pub(super) fn observe(
             if let Some(verdict) = judge.decide(timers) {
                 change.outcome = verdict.outcome;
                 change.exceptions = verdict.exceptions;
+                change.awaiting_first.clear();
+                fleet.note_effects(&mut change);
             }
             if matches!(
                 change.outcome,

@@ -22,8 +22,10 @@ const LOADS_MAX: usize = 256;
 impl<'a> FleetHooks<'a> {
     /// Lists each host's `hooks-from` prefixes, from which it loads hook definitions.
     pub(crate) fn list_source_scopes(self) -> impl Iterator<Item = KeyScope> {
-        self.list_sources()
-            .map(|(_, source)| to_scope(source, &source.prefixes))
+        let reports = self.reports.hosts.values();
+        let sites = reports.filter_map(|report| Some(&report.site.as_ref()?.source));
+        let sources = self.list_sources().map(|(_, source)| source).chain(sites);
+        sources.map(|source| to_scope(source, &source.prefixes))
     }
 
     /// Returns each host's progress in loading the current hook definitions. There is one result
@@ -49,6 +51,7 @@ impl<'a> FleetHooks<'a> {
                 }
             }
         }
+        results.extend(self.rate_site_loads(is_selected, find_since));
         results
     }
 

@@ -2,11 +2,12 @@
 //! since the hook last succeeded. A change is undone automatically only if it is the sole suspect.
 
 use super::hooks::{FleetHooks, KnownHook};
+use crate::access::site_layout;
 use crate::fleet::hook_source::Rejection;
 use crate::fleet::rollout::coordinator::history::{
     ChangeHistory, KeyChange, has_unrecorded_change,
 };
-use crate::fleet::rollout::state::{FleetState, Halt, Rollout};
+use crate::fleet::rollout::state::{ChangeRecord, FleetState, Halt, Rollout};
 use crate::fleet::rollout::{ChangeOutcome, Group, KeyScope, Suspect};
 
 /// The maximum number of changes examined per failure. With this many candidates, no single change can be blamed anyway.
@@ -139,12 +140,36 @@ impl<'a> Incident<'a> {
             // because each write replaces the hook's whole definition.
             baseline: since,
             reason: rejected.explain(),
-            is_trusted: hook.report()?.is_source_trusted,
+            is_trusted: hook.is_load_trusted(),
             scope: KeyScope {
                 api: hook.group.api,
                 keys: vec![rejected.key.clone()],
                 recursive: false,
             },
+            is_edited: false,
+            is_new: false,
+        })
+    }
+
+    /// Returns the failure of a site's service on a host that has loaded it for `change`, and has
+    /// never passed with it. Such a failure halts nothing if other hosts run the same keys.
+    pub(super) fn of_first_run(hook: KnownHook<'a>, change: &ChangeRecord) -> Option<Self> {
+        let site = hook.group.to_site()?;
+        let (_, participant) = hook.registered?;
+        let failure = participant.state.failure()?;
+        if !participant.hook.is_new || hook.is_leaving() || !hook.is_loaded_for(change) {
+            return None;
+        }
+
+        let mut scope = hook.scope();
+        scope.keys.push(site_layout::assignments_key(site));
+        Some(Self {
+            hook,
+            index: participant.view.index,
+            baseline: change.since,
+            reason: failure.reason.clone(),
+            is_trusted: participant.hook.trust.is_trusted(),
+            scope,
             is_edited: false,
             is_new: false,
         })

@@ -298,7 +298,9 @@ impl<'a> Judge<'a> {
             .filter(|host| !self.fleet.state.is_drained(host))
             .map(|host| self.fleet.find(group, host))
             .filter_map(|hook| {
-                Incident::of_report(hook).or_else(|| Incident::of_load(hook, self.change.since))
+                Incident::of_report(hook)
+                    .or_else(|| Incident::of_load(hook, self.change.since))
+                    .or_else(|| Incident::of_first_run(hook, self.change))
             })
             .collect();
 

@@ -183,6 +183,7 @@ impl Queue<'_> {
 
             Blocker::Obstacle(_)
             | Blocker::AbsentFollower { .. }
+            | Blocker::ChosenFirst { .. }
             | Blocker::UnknownRedundancy { .. }
             | Blocker::SetAside(_)
             | Blocker::NewLeader
@@ -282,6 +283,7 @@ fn describe_consequence(blocker: &Blocker) -> Option<String> {
         }
         Blocker::Obstacle(_)
         | Blocker::UnknownRedundancy { .. }
+        | Blocker::ChosenFirst { .. }
         | Blocker::Canary { .. }
         | Blocker::SetAside(_)
         | Blocker::NewLeader

@@ -38,6 +38,10 @@ pub(super) enum Blocker {
     Canary {
         host: String,
     },
+    /// The author of the change has chosen `host` to try it first.
+    ChosenFirst {
+        host: String,
+    },
     /// A service is down, or may be down, on a host that has already applied the change.
     LostService {
         host: String,
@@ -86,6 +90,7 @@ impl Blocker {
             Self::Obstacle(obstacle) => obstacle.host(),
             Self::LastInstance { host, .. }
             | Self::Canary { host }
+            | Self::ChosenFirst { host }
             | Self::LastListed {
                 returning: Some(host),
                 ..
@@ -122,6 +127,7 @@ impl Blocker {
             }
             Self::UnknownRedundancy { .. } => "unknown-redundancy",
             Self::Canary { .. } => "canary",
+            Self::ChosenFirst { .. } => "chosen-first",
             Self::LostService { .. } => "lost-service",
             Self::FailingFollower { .. } => "failing-follower",
             Self::AbsentFollower { .. } => "absent-follower",
@@ -208,6 +214,7 @@ impl fmt::Display for Blocker {
                 "{service} has a new instance, and the next health checks show whether the service is redundant"
             ),
 
+            Self::ChosenFirst { host } => write!(f, "{host} was chosen to try this change first"),
             Self::Canary { host } => write!(
                 f,
                 "{host} has the turn, and no host has passed this change yet"

@@ -7,6 +7,7 @@
 //! - `safety` decides whether a request may begin despite those disruptions.
 //! - `shortage` keeps as many instances of a service healthy as `minimum` requires.
 //! - `followers` blocks a withdrawal that a load balancer's hook cannot apply.
+//! - `first` holds a change back until the host that its author has chosen has passed.
 //! - `losses` blocks a change while a service is down on a host that has applied the change.
 //! - `retirement` keeps a host from retiring an instance that the remaining hosts need.
 //! - `admission` updates the queue when a request is granted.
@@ -21,6 +22,7 @@ mod admission;
 mod advice;
 mod blocker;
 mod disruption;
+mod first;
 mod followers;
 mod losses;
 mod minimum;
@@ -217,6 +219,7 @@ impl<'a> Queue<'a> {
         let blocker = self
             .safety
             .check_permission(waiter)
+            .or_else(|| first::check(self.state, waiter))
             .or_else(|| self.safety.check(waiter, &self.disruptions));
         if let Some(blocker) = blocker {
             if waiter.ticket.overtaken >= OVERTAKEN_MAX

@@ -61,6 +61,32 @@ impl<'a> Queue<'a> {
         None
     }
 
+    /// Returns whether the instance `key` of `host` works, and none of `keepers` can replace it.
+    pub(crate) fn is_indispensable(
+        &self,
+        host: &'a str,
+        key: &str,
+        keepers: &BTreeSet<String>,
+    ) -> bool {
+        let working = self
+            .state
+            .instances_of(host)
+            .find(|(known, instance)| *known == key && instance.health.may_be_working());
+        let Some((key, _)) = working else {
+            return false;
+        };
+
+        let planned = Disruption::of_host(host, DisruptionKind::Drained);
+        let stays = |other: &str| {
+            keepers
+                .iter()
+                .any(|keeper| self.state.instance(keeper, other).is_some())
+        };
+        self.safety
+            .find_substitute_among(&planned, key, &self.disruptions, stays)
+            .is_none()
+    }
+
     /// Lists the hosts that keep a hook called `name`, each with that hook's identity.
     fn list_keepers(
         &self,

@@ -78,10 +78,11 @@ impl<'a> Sequence<'a> {
         }
 
         // An edit that its host has not loaded yet may add this hook to `after`. Skip drained
-        // hosts, because a reboot may never end.
+        // hosts, because a reboot may never end. Skip the hooks of sites, which have no `after`.
         let open = self.list_changes_in_progress();
         let edited = self.hooks.iter().find(|hook| {
             hook.group.hook != query.hook
+                && hook.find_placement().is_none()
                 && !fleet.state.is_drained(hook.host)
                 && has_unloaded_edit(hook, &open)
         })?;

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::access::Permissions;
+use super::Permissions;
 
 /// The directory of all sites.
 pub(crate) const SITES_PREFIX: &str = "/sites";
@@ -134,6 +134,24 @@ pub(crate) fn parse_hook_key(key: &str) -> Option<(&str, &str)> {
     let (site, service) = parse_key(key)?;
     let service = service.filter(|service| hook_key(site, service) == key)?;
     Some((site, service))
+}
+
+/// Returns the site whose assignments are stored at `key`.
+pub(crate) fn parse_assignments_key(key: &str) -> Option<&str> {
+    let (site, _) = parse_key(key)?;
+    (assignments_key(site) == key).then_some(site)
+}
+
+/// Returns the site and the service whose [`service_prefix`] is `key`.
+pub(crate) fn parse_service_prefix(key: &str) -> Option<(&str, &str)> {
+    let (site, service) = parse_key(key)?;
+    let service = service.filter(|service| service_prefix(site, service) == key)?;
+    Some((site, service))
+}
+
+/// Returns the site whose [`apply_role`] is `role`.
+pub(crate) fn parse_apply_role(role: &str) -> Option<&str> {
+    role.strip_suffix(".apply").filter(|site| is_valid_name(site))
 }
 
 /// Returns the site, the service and the host of an announcement's key.

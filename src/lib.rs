@@ -102,6 +102,7 @@ mod review;
 #[doc(hidden)]
 pub mod server;
 mod service;
+mod site;
 #[doc(hidden)]
 pub mod store;
 mod template;

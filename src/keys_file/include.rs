@@ -16,7 +16,7 @@ use crate::fleet::history::APPLY_BYTES_MAX;
 use crate::util::user_file;
 
 #[derive(Debug, thiserror::Error)]
-pub(super) enum IncludeError {
+pub(crate) enum IncludeError {
     #[error("a pipe or standard input has no directory; name the keys file itself")]
     NoDirectory,
     #[error(
@@ -45,14 +45,14 @@ pub(super) enum IncludeError {
 }
 
 /// The files that one keys file may include.
-pub(super) struct Includes<'d> {
+pub(crate) struct Includes<'d> {
     /// The canonical directory of the keys file.
     directory: Option<&'d Path>,
     tracked: OnceCell<BTreeSet<PathBuf>>,
 }
 
 impl<'d> Includes<'d> {
-    pub(super) fn new(directory: Option<&'d Path>) -> Self {
+    pub(crate) fn new(directory: Option<&'d Path>) -> Self {
         Self {
             directory,
             tracked: OnceCell::new(),
@@ -60,7 +60,7 @@ impl<'d> Includes<'d> {
     }
 
     /// Reads the raw bytes of the file `name`.
-    pub(super) fn read(&self, name: &str) -> Result<Vec<u8>, IncludeError> {
+    pub(crate) fn read(&self, name: &str) -> Result<Vec<u8>, IncludeError> {
         let path = self.resolve(name)?;
         if path.is_dir() {
             return Err(IncludeError::Directory);

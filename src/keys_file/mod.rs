@@ -21,6 +21,7 @@ use crate::yaml::lines::find_scalar_line;
 use crate::yaml::node::Located;
 use crate::yaml::report::Position;
 use crate::yaml::strict::check_json;
+pub(crate) use include::{IncludeError, Includes};
 pub(crate) use problem::KeysFileError;
 use problem::KeysProblem;
 pub(crate) use write::format_keys_file;

@@ -1,0 +1,106 @@
+//! Generates the unit that announces a service's instance.
+//!
+//! The text does not follow `units/etcd-announce@.service`, because an edit would change the hook of every service.
+
+/// The host's address as it is written before a port.
+const BRACKETED_ADDRESS: &str =
+    "{{ '[' ~ host.address ~ ']' if ':' in host.address else host.address }}";
+
+/// Returns the template of the unit file. `prefix` is the directory of the service's instances, and `probe` has the
+/// words of its health check.
+pub(super) fn format_announcer(
+    prefix: &str,
+    unit: &str,
+    port: Option<&str>,
+    probe: &[&str],
+) -> String {
+    let name = "{{ host.name }}";
+    let address = "{{ host.address }}";
+    let value = port.map_or_else(
+        || address.to_owned(),
+        |port| format!("{BRACKETED_ADDRESS}:{port}"),
+    );
+    let words: Vec<String> = probe.iter().copied().map(quote_for_shell).collect();
+    let check = escape_for_unit(&words.join(" "));
+
+    format!(
+        r#"[Unit]
+Description=Announcement of {unit} in {prefix}
+Documentation=man:etcdctl-announce(1)
+BindsTo={unit}
+After={unit} network.target etcd.service
+StartLimitIntervalSec=0
+
+[Service]
+Type=notify
+Environment=ETCDCTL_DEFAULT_API=2
+Environment=ETCDCTL_STATUS_SOCKET=/run/etcd/client.sock
+Environment=ETCD_HOST_ADDRESS={address}
+Environment=ETCD_ANNOUNCE_KEY={prefix}/{name}
+Environment=ETCD_ANNOUNCE_VALUE={value}
+Environment=ETCD_ANNOUNCE_UNIT={unit}
+Environment=ETCD_ANNOUNCE_STOP_DELAY=3
+Environment=ETCD_ANNOUNCE_TTL=10
+Environment=ETCD_ANNOUNCE_REDUNDANT=true
+Environment=ETCD_ANNOUNCE_CHECK_FAILURES=2
+Environment="ETCD_ANNOUNCE_CHECK={check}"
+ExecStart=/usr/bin/etcdctl announce
+Restart=always
+RestartSec=5
+KillMode=mixed
+NoNewPrivileges=yes
+ProtectSystem=full
+ProtectHome=read-only
+PrivateDevices=yes
+ProtectClock=yes
+ProtectControlGroups=yes
+ProtectKernelLogs=yes
+ProtectKernelModules=yes
+ProtectKernelTunables=yes
+LockPersonality=yes
+RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX AF_NETLINK
+RestrictRealtime=yes
+RestrictSUIDSGID=yes
+SystemCallArchitectures=native
+
+[Install]
+WantedBy={unit}
+"#
+    )
+}
+
+fn quote_for_shell(word: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/-_.:@".contains(&byte);
+    if word.bytes().all(is_plain) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// Escapes text for double quotes in `Environment=`. It also escapes `{`, so that the result has no tag of Jinja.
+fn escape_for_unit(text: &str) -> String {
+    let mut escaped = String::new();
+    for letter in text.chars() {
+        if letter == '%' {
+            escaped.push_str("%%");
+        } else if matches!(letter, '\\' | '"') {
+            escaped.extend(['\\', letter]);
+        } else if letter.is_ascii_control() || letter == '{' {
+            escaped.push_str(&format!("\\x{:02x}", u32::from(letter)));
+        } else {
+            escaped.push(letter);
+        }
+    }
+    escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_is_escaped_for_the_shell_systemd_and_jinja() {
+        let escaped = escape_for_unit(&quote_for_shell("date +%s\necho \"${#a}\" 'b'"));
+        assert_eq!(escaped, r#"'date +%%s\x0aecho \"$\x7b#a}\" '\\''b'\\'''"#);
+    }
+}

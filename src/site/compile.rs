@@ -1,0 +1,263 @@
+//! Compiles the sources of a site into keys.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::json;
+
+use super::conflicts;
+use super::diagnostic::{Diagnostic, Findings};
+use super::document::Names;
+use super::hook::format_hook;
+use super::inventory::{Header, Inventory};
+use super::paths::Content;
+use super::resolve::{Resolved, Scope};
+use super::service::{Service, read_services};
+use super::sources::{SITE_FILE, Sources};
+use super::variables::Variables;
+use crate::fleet::history::{APPLY_BYTES_MAX, ByteString};
+use crate::fleet::site::{Assignment, Assignments, layout};
+use crate::template::sandbox::Batch;
+use crate::yaml::report::suggestion;
+
+/// The number of sources that the error about a site's size names.
+const LARGEST_SHOWN: usize = 3;
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Compiled {
+    pub(crate) header: Header,
+    /// The services of each target. No host is bound to a key yet.
+    pub(crate) assignments: Assignments,
+    /// The hooks, variables and files of the services that a host runs.
+    pub(crate) keys: BTreeMap<String, ByteString>,
+    /// The secrets that each of those services lists, if it lists any.
+    pub(crate) secrets: BTreeMap<String, BTreeSet<String>>,
+    pub(crate) warnings: Vec<Diagnostic>,
+    places: Places,
+}
+
+/// The subject of a diagnostic that arises after the compilation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Place<'a> {
+    /// A generated key, and a line of its value.
+    Key(&'a str, usize),
+    Host(&'a str),
+    Secret(&'a str),
+}
+
+/// The origins of a compiled site's parts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Places {
+    site_file: String,
+    /// The source file of each key.
+    keys: BTreeMap<String, String>,
+    hosts: Names,
+    secrets: BTreeMap<String, (String, usize)>,
+}
+
+/// Compiles a site. It checks the syntax of templates, but does not render them.
+///
+/// # Errors
+///
+/// The diagnostics of the first stage that finds a mistake. Later stages would mostly report its consequences.
+pub(crate) fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
+    let mut findings = Findings::default();
+    let inventory = Inventory::read(sources, &sources.site_file, &mut findings);
+    let services = read_services(sources, &mut findings);
+    findings.check()?;
+
+    let others = Inventory::read_others(sources);
+    let variables = Variables::read(sources, &inventory, &others, &mut findings);
+    check_names(&inventory, &others, &services, &mut findings);
+    findings.check()?;
+
+    // Keep one sandbox process for all templates.
+    let _batch = Batch::default();
+    let secrets = services.values().flat_map(|service| service.secrets.keys());
+    let scope = Scope {
+        inventory: &inventory,
+        variables: &variables,
+        secrets: secrets.cloned().collect(),
+    };
+    let resolved: BTreeMap<&str, Resolved<'_>> = services
+        .iter()
+        .map(|(name, service)| (*name, scope.resolve(service, &mut findings)))
+        .collect();
+    findings.check()?;
+
+    let mut compiled = Compiled::new(inventory);
+    for service in resolved.values() {
+        compiled.add_service(service);
+    }
+    conflicts::check(&resolved, &mut findings);
+    compiled.check_size(&mut findings);
+    findings.check()?;
+
+    compiled.warnings = findings.to_sorted();
+    Ok(compiled)
+}
+
+/// Compares the names in the site file with the services and the other sites of its directory.
+fn check_names(
+    inventory: &Inventory,
+    others: &[Inventory],
+    services: &BTreeMap<&str, Service<'_>>,
+    findings: &mut Findings,
+) {
+    for (name, line) in inventory.groups.values().flat_map(|group| &group.services) {
+        if !services.contains_key(name.as_str()) {
+            let remedy = suggestion(name, services.keys().copied());
+            findings.error(
+                &inventory.file,
+                *line,
+                format!("the service {name} has no file services/{name}/service.yaml{remedy}"),
+            );
+        }
+    }
+
+    for (name, service) in services {
+        let mut groups = others
+            .iter()
+            .chain([inventory])
+            .flat_map(|site| site.groups.values());
+        if !groups.any(|group| group.services.contains_key(*name)) {
+            findings.warn(
+                &service.file,
+                1,
+                format!("no group runs {name}; add it to the `services` of a group"),
+            );
+        }
+    }
+
+    // Refuse a copy that has kept its name, because applying it would replace the original site.
+    let namesake = others
+        .iter()
+        .find(|other| other.header.name == inventory.header.name);
+    if let Some(other) = namesake
+        && inventory.file != SITE_FILE
+    {
+        let message = format!(
+            "{} also describes the site {}; choose another `name`",
+            other.file, other.header.name
+        );
+        findings.error(&inventory.file, inventory.name_line, message);
+    }
+}
+
+impl Compiled {
+    /// Returns an error at the source of `place`, or else at the start of the site file.
+    pub(crate) fn locate(&self, place: Place<'_>, message: String) -> Diagnostic {
+        let places = &self.places;
+        let found = match place {
+            Place::Key(key, line) => places.keys.get(key).map(|file| (file, line)),
+            Place::Host(host) => places
+                .hosts
+                .get(host)
+                .map(|line| (&places.site_file, *line)),
+            Place::Secret(name) => places.secrets.get(name).map(|(file, line)| (file, *line)),
+        };
+
+        let (file, line) = found.unwrap_or((&places.site_file, 1));
+        Diagnostic::error(file, line, message)
+    }
+
+    fn new(inventory: Inventory) -> Self {
+        let mut targets = BTreeMap::new();
+        for (target, groups) in &inventory.targets {
+            let services = groups
+                .iter()
+                .flat_map(|group| inventory.groups[group].services.keys());
+            let assignment = Assignment {
+                key: None,
+                member: inventory.header.members.contains_key(target),
+                services: services.cloned().collect(),
+            };
+            targets.insert(target.clone(), assignment);
+        }
+
+        Self {
+            header: inventory.header,
+            assignments: Assignments {
+                format: Assignments::FORMAT,
+                targets,
+            },
+            keys: BTreeMap::new(),
+            secrets: BTreeMap::new(),
+            warnings: Vec::new(),
+            places: Places {
+                site_file: inventory.file,
+                hosts: inventory.lines,
+                ..Places::default()
+            },
+        }
+    }
+
+    fn add_service(&mut self, resolved: &Resolved<'_>) {
+        let site = self.header.name.clone();
+        let service = resolved.service;
+        let Some(hook) = format_hook(&site, resolved) else {
+            return;
+        };
+
+        self.add_key(
+            layout::hook_key(&site, service.name),
+            hook.into(),
+            &service.file,
+        );
+        self.add_key(
+            layout::vars_key(&site, service.name),
+            resolved.vars.to_json().into(),
+            &service.file,
+        );
+
+        for path in service.paths.values() {
+            if let Content::File { name, source, .. } = path.content {
+                self.add_key(
+                    layout::file_key(&site, service.name, name),
+                    source.bytes.clone().into(),
+                    &path.file,
+                );
+            }
+        }
+
+        for (secret, line) in &service.secrets {
+            self.secrets
+                .entry(service.name.to_owned())
+                .or_default()
+                .insert(secret.clone());
+            self.places
+                .secrets
+                .entry(secret.clone())
+                .or_insert_with(|| (service.file.clone(), *line));
+        }
+    }
+
+    fn add_key(&mut self, key: String, value: ByteString, file: &str) {
+        self.places.keys.insert(key.clone(), file.to_owned());
+        self.keys.insert(key, value);
+    }
+
+    fn check_size(&self, findings: &mut Findings) {
+        let mut sizes: Vec<(usize, &String)> = self
+            .keys
+            .iter()
+            .map(|(key, value)| (key.len() + value.len(), key))
+            .collect();
+        let total = sizes.iter().map(|(size, _)| size).sum::<usize>()
+            + json!(self.assignments).to_string().len();
+        if total <= APPLY_BYTES_MAX {
+            return;
+        }
+
+        sizes.sort_by_key(|(size, _)| Reverse(*size));
+        for (size, key) in sizes.into_iter().take(LARGEST_SHOWN) {
+            let message = format!(
+                "the site has {} KiB, above the limit of {} MiB, and this file gives {} KiB; fetch large files with `prepare`",
+                total.div_ceil(1024),
+                APPLY_BYTES_MAX >> 20,
+                size.div_ceil(1024)
+            );
+            findings.error(&self.places.keys[key], 1, message);
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! The site file: the members, the groups, and the targets that follow from the groups.
+//!
+//! A *target* is a named host, or `@ROLE` for the unnamed hosts that have this role.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::diagnostic::Findings;
+use super::document::{Document, Names, read_names, read_pairs};
+use super::settings::{Kind, SITE};
+use super::sources::{Sources, is_yaml};
+use crate::cluster::{Address, InvalidAddress};
+use crate::yaml::node::Node;
+use crate::yaml::report::suggestion;
+
+/// The group that contains every target.
+pub(super) const ALL: &str = "all";
+
+const CLIENT_PORT: u16 = 4001;
+
+/// The part of a site that a client needs to reach its cluster and to join hosts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Header {
+    pub(crate) name: String,
+    /// The address of each member, as it is written.
+    pub(crate) members: BTreeMap<String, String>,
+    /// The hosts that a group names.
+    pub(crate) hosts: BTreeSet<String>,
+    /// The roles that a group names.
+    pub(crate) roles: BTreeSet<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Inventory {
+    pub(super) file: String,
+    pub(super) name_line: usize,
+    pub(super) header: Header,
+    /// The groups, always including [`ALL`].
+    pub(super) groups: BTreeMap<String, Group>,
+    /// The groups of each target, with the lowest precedence first.
+    pub(super) targets: BTreeMap<String, Vec<String>>,
+    /// The line that names each target and each member.
+    pub(super) lines: Names,
+}
+
+#[derive(Default)]
+pub(super) struct Group {
+    /// The group's targets, including those of its descendants, in the order of Ansible's `groups`.
+    pub(super) targets: Vec<String>,
+    pub(super) services: Names,
+    /// The names and lines of the child groups, in the order of the file.
+    children: Vec<(String, usize)>,
+}
+
+/// Parses a value of `members` into the member's client endpoint.
+pub(crate) fn parse_member_address(text: &str) -> Result<Address, InvalidAddress> {
+    let address = Address::parse_with_port(text, CLIENT_PORT)?;
+    if text.contains('/') || address.port == 0 || address.is_unspecified() {
+        return Err(InvalidAddress {
+            what: String::from("is a URL, or names no host and port"),
+            expected: "an address such as 10.0.0.1 or 10.0.0.1:4001",
+        });
+    }
+    Ok(address.with_tls(true))
+}
+
+impl Inventory {
+    /// Reads a site file. After an error, the result has only the readable parts.
+    pub(super) fn read(sources: &Sources, file: &str, findings: &mut Findings) -> Self {
+        let mut inventory = Self {
+            file: file.to_owned(),
+            ..Self::default()
+        };
+        let Some(document) = Document::read(sources, file, SITE, false, findings) else {
+            return inventory;
+        };
+        let root = &document.root;
+
+        for setting in SITE
+            .iter()
+            .filter(|setting| root.get(setting.name).is_none())
+        {
+            findings.error(
+                file,
+                1,
+                format!("the required setting `{}` is missing", setting.name),
+            );
+        }
+        if let Some(name) = root.get("name") {
+            inventory.header.name = name.scalar().unwrap_or_default().to_owned();
+            inventory.name_line = name.position.line;
+        }
+
+        let mut order = Vec::new();
+        for (key, section) in read_pairs(root, "groups") {
+            document.check_literal("a group", key, Kind::Name, findings);
+            inventory.add_group(key, section, findings);
+            order.extend(key.scalar());
+        }
+        inventory.read_members(&document, findings);
+        inventory.link_groups(&order, findings);
+        inventory
+    }
+
+    /// Reads the other site files of the directory, and ignores their mistakes.
+    pub(super) fn read_others(sources: &Sources) -> Vec<Self> {
+        let is_candidate =
+            |file: &&String| !file.contains('/') && is_yaml(file) && **file != sources.site_file;
+        let files = sources.files.keys().filter(is_candidate);
+        files
+            .map(|file| Self::read(sources, file, &mut Findings::default()))
+            .filter(|other| !other.header.members.is_empty())
+            .collect()
+    }
+
+    /// Returns the targets that run a service.
+    pub(super) fn list_targets(&self, service: &str) -> BTreeSet<String> {
+        let groups = self
+            .groups
+            .values()
+            .filter(|group| group.services.contains_key(service));
+        groups
+            .flat_map(|group| group.targets.iter().cloned())
+            .collect()
+    }
+
+    fn read_members(&mut self, document: &Document, findings: &mut Findings) {
+        let Some(members) = document.root.get("members") else {
+            return;
+        };
+        if members.is_map() && members.pairs().is_empty() {
+            findings.error(
+                &self.file,
+                members.position.line,
+                "`members` is empty; write {h1: 10.0.0.1}",
+            );
+        }
+
+        let mut owners = BTreeMap::new();
+        for (key, value) in members.pairs() {
+            document.check_literal("a member", key, Kind::Host, findings);
+            let name = key.scalar().unwrap_or_default();
+            let text = value.scalar().unwrap_or_default();
+            let line = key.position.line;
+
+            match parse_member_address(text).map(|address| owners.insert(address, name)) {
+                Ok(None) => {}
+                Ok(Some(other)) => findings.error(
+                    &self.file,
+                    line,
+                    format!("{name} has the address of {other}; give each member its own"),
+                ),
+                Err(error) => {
+                    findings.error(&self.file, line, format!("the address of {name} {error}"))
+                }
+            }
+            self.header.members.insert(name.to_owned(), text.to_owned());
+            self.lines.entry(name.to_owned()).or_insert(line);
+        }
+    }
+
+    fn add_group(&mut self, key: &Node, section: &Node, findings: &mut Findings) {
+        let name = key.scalar().unwrap_or_default();
+        let mut group = Group {
+            services: read_names(section, "services"),
+            ..Group::default()
+        };
+
+        let membership = ["hosts", "children", "role"]
+            .into_iter()
+            .find_map(|setting| section.get(setting));
+        match membership {
+            Some(node) if name == ALL => {
+                let message =
+                    "`all` has the hosts of all other groups, and takes only `services` and `vars`";
+                findings.error(&self.file, node.position.line, message);
+            }
+            None if name != ALL && !group.services.is_empty() => {
+                let message = format!(
+                    "the group {name} has services, but no `hosts`, `children` or `role`; write `hosts: []` for none"
+                );
+                findings.error(&self.file, key.position.line, message);
+            }
+            Some(_) | None => {}
+        }
+
+        let read_list = |setting: &str| -> Vec<(String, usize)> {
+            let items = section.get(setting).into_iter().flat_map(Node::children);
+            items
+                .filter_map(|item| Some((item.scalar()?.to_owned(), item.position.line)))
+                .collect()
+        };
+        group.children = read_list("children");
+        let mut targets = read_list("hosts");
+        self.header
+            .hosts
+            .extend(targets.iter().map(|(host, _)| host.clone()));
+        if let Some(node) = section.get("role")
+            && let Some(role) = node.scalar()
+        {
+            self.header.roles.insert(role.to_owned());
+            targets.push((format!("@{role}"), node.position.line));
+        }
+
+        for (target, line) in targets {
+            self.lines.entry(target.clone()).or_insert(line);
+            group.targets.push(target);
+        }
+        self.groups.insert(name.to_owned(), group);
+    }
+
+    /// Adds the targets of descendants to each group, and lists the groups of each target. `order` has the groups
+    /// in the order of the file.
+    fn link_groups(&mut self, order: &[&str], findings: &mut Findings) {
+        let children = self.groups.values().flat_map(|group| &group.children);
+        let nested: BTreeSet<&str> = children.map(|(child, _)| child.as_str()).collect();
+        let roots = order
+            .iter()
+            .filter(|name| **name != ALL && !nested.contains(**name));
+        let roots = roots.map(|name| ((*name).to_owned(), 1)).collect();
+        self.groups.entry(ALL.to_owned()).or_default().children = roots;
+        if !self.check_children(findings) {
+            return;
+        }
+
+        let mut expanded = Vec::new();
+        for name in self.sort_by_depth() {
+            let mut seen = BTreeSet::new();
+            let family = self.list_family(name).into_iter();
+            let targets = family.flat_map(|group| &self.groups[group].targets);
+            let targets: Vec<String> = targets
+                .filter(|target| seen.insert(*target))
+                .cloned()
+                .collect();
+            expanded.push((name.to_owned(), targets));
+        }
+
+        for (name, targets) in expanded {
+            for target in &targets {
+                self.targets
+                    .entry(target.clone())
+                    .or_default()
+                    .push(name.clone());
+            }
+            self.groups.entry(name).or_default().targets = targets;
+        }
+    }
+
+    /// Reports unknown children and cycles. Returns whether there are none.
+    fn check_children(&self, findings: &mut Findings) -> bool {
+        let mut is_valid = true;
+        for (name, group) in self.groups.iter().filter(|(name, _)| *name != ALL) {
+            for (child, line) in &group.children {
+                let message = if !self.groups.contains_key(child) {
+                    let remedy = suggestion(child, self.groups.keys().map(String::as_str));
+                    format!("`children` names the unknown group {child}{remedy}")
+                } else if self.list_family(child).contains(&name.as_str()) {
+                    format!("the group {name} contains itself through {child}; remove that child")
+                } else {
+                    continue;
+                };
+                findings.error(&self.file, *line, message);
+                is_valid = false;
+            }
+        }
+        is_valid
+    }
+
+    /// Returns a group and its descendants, breadth first.
+    fn list_family<'a>(&'a self, name: &'a str) -> Vec<&'a str> {
+        let mut family = vec![name];
+        let mut next = 0;
+        while let Some(parent) = family.get(next).copied() {
+            for child in self.list_children(parent) {
+                if !family.contains(&child) {
+                    family.push(child);
+                }
+            }
+            next += 1;
+        }
+        family
+    }
+
+    /// Sorts the groups by their longest distance from `all`, and then by name. They must have no cycle.
+    fn sort_by_depth(&self) -> Vec<&str> {
+        let mut sorted: Vec<&str> = Vec::new();
+        let mut level = BTreeSet::from([ALL]);
+        while !level.is_empty() {
+            sorted.retain(|name| !level.contains(name));
+            sorted.extend(level.iter().copied());
+            level = level
+                .iter()
+                .flat_map(|name| self.list_children(name))
+                .collect();
+        }
+        sorted
+    }
+
+    fn list_children(&self, name: &str) -> Vec<&str> {
+        let children = self
+            .groups
+            .get(name)
+            .into_iter()
+            .flat_map(|group| &group.children);
+        children.map(|(child, _)| child.as_str()).collect()
+    }
+}

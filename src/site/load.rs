@@ -1,0 +1,284 @@
+//! Reads a site's directory. It follows no link out of the repository, because CI plans untrusted pull requests.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use super::diagnostic::{Diagnostic, Findings};
+use super::inventory::{Header, Inventory};
+use super::sources::{ANSIBLE_CONFIG, SITE_FILE, SourceFile, Sources, is_leftover, is_yaml};
+use crate::fleet::history::{APPLY_BYTES_MAX, APPLY_KEYS_MAX};
+use crate::keys_file::{IncludeError, Includes};
+use crate::util::nearest::nearest;
+use crate::util::user_file::{self, SIZE_MAX};
+use crate::yaml::read::read_first;
+
+const DIRECTORIES: [&str; 3] = ["group_vars", "host_vars", "services"];
+
+/// The limit for all sources. It exceeds that of a compiled site, because sites share a directory.
+const TOTAL_BYTES_MAX: usize = 16 * APPLY_BYTES_MAX;
+
+struct Loader<'a> {
+    root: &'a Path,
+    includes: Includes<'a>,
+    sources: Sources,
+    total_bytes: usize,
+    findings: Findings,
+}
+
+/// Returns the site file that `path` is or contains. Returns `None` for a keys file, whatever its name.
+pub(crate) fn find_site_file(path: &Path) -> Option<PathBuf> {
+    let file = if path.is_dir() {
+        path.join(SITE_FILE)
+    } else {
+        path.to_owned()
+    };
+
+    // Do not read a pipe, because the reader of keys files needs its content.
+    if !file.is_file() {
+        return None;
+    }
+    let bytes = user_file::read_bytes(&file, SIZE_MAX).ok()?;
+    let text = user_file::decode(bytes.clone())
+        .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+
+    // Also search the lines, so that the right parser reports a syntax error.
+    let root = read_first(&text).ok().map(|(root, _)| root);
+    let has = |name: &str| match &root {
+        Some(root) => root.get(name).is_some(),
+        None => text
+            .lines()
+            .any(|line| line.split(':').next() == Some(name)),
+    };
+
+    let is_keys_file = has("keys") || has("prefix") || has("prefixes");
+    let is_site = file.ends_with(SITE_FILE) || has("members") || has("groups");
+    (is_site && !is_keys_file).then_some(file)
+}
+
+/// Reads all files that can affect the site.
+pub(crate) fn load(site_file: &Path) -> Result<Sources, Vec<Diagnostic>> {
+    let (root, name) = split(site_file)?;
+    let mut loader = Loader::new(&root, &name);
+    if let Err(error) = loader.read_root() {
+        loader.findings.error(
+            &name,
+            1,
+            format!("cannot list the site's directory: {error}"),
+        );
+    }
+
+    loader.findings.check()?;
+    Ok(loader.sources)
+}
+
+/// Reads only the site file, so that a mistake in a service does not prevent a login or an undo.
+pub(crate) fn read_header(site_file: &Path) -> Result<Header, Vec<Diagnostic>> {
+    let (root, name) = split(site_file)?;
+    let mut loader = Loader::new(&root, &name);
+    loader.findings.check()?;
+
+    let inventory = Inventory::read(&loader.sources, &name, &mut loader.findings);
+    loader.findings.check()?;
+    Ok(inventory.header)
+}
+
+/// Returns the canonical directory of a site file, and the file's name.
+fn split(site_file: &Path) -> Result<(PathBuf, String), Vec<Diagnostic>> {
+    let name = site_file
+        .file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned();
+    match site_file.with_file_name(".").canonicalize() {
+        Ok(root) => Ok((root, name)),
+        Err(error) => {
+            let message = format!("cannot read {}: {error}", site_file.display());
+            Err(vec![Diagnostic::error(&name, 1, message)])
+        }
+    }
+}
+
+impl<'a> Loader<'a> {
+    /// Creates a loader that has read the site file.
+    fn new(root: &'a Path, site_file: &str) -> Self {
+        let mut loader = Self {
+            root,
+            includes: Includes::new(Some(root)),
+            sources: Sources {
+                site_file: site_file.to_owned(),
+                files: BTreeMap::new(),
+            },
+            total_bytes: 0,
+            findings: Findings::default(),
+        };
+        loader.add_file(site_file);
+        loader
+    }
+
+    fn read_root(&mut self) -> io::Result<()> {
+        for entry in self.root.read_dir()? {
+            let entry = entry?;
+            let name = entry.file_name().to_string_lossy().into_owned();
+            let is_directory = entry.file_type()?.is_dir();
+
+            if DIRECTORIES.contains(&name.as_str()) {
+                self.add(&name, is_directory);
+            } else if is_directory {
+                self.check_spelling(&name);
+            } else if (is_yaml(&name) || name == ANSIBLE_CONFIG)
+                && let Ok(file) = self.read_file(&name)
+            {
+                // Other YAML files matter only if they are site files, so an unreadable one is no error.
+                self.insert(&name, file);
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuses a directory such as `group-vars`, whose variables would silently have no effect.
+    fn check_spelling(&mut self, name: &str) {
+        if let Some(meant) = nearest(name, DIRECTORIES)
+            && !self.root.join(meant).exists()
+        {
+            self.findings.error(
+                name,
+                1,
+                format!("a site does not read this directory; did you mean {meant}?"),
+            );
+        }
+    }
+
+    fn add(&mut self, path: &str, is_directory: bool) {
+        if is_directory {
+            if let Err(error) = self.add_directory(path) {
+                self.findings
+                    .error(path, 1, format!("cannot list the directory: {error}"));
+            }
+        } else if is_leftover(path) {
+            // Record only the name. The lock file of Emacs is a dangling link.
+            self.insert(path, SourceFile::default());
+        } else {
+            self.add_file(path);
+        }
+    }
+
+    fn add_directory(&mut self, directory: &str) -> io::Result<()> {
+        for entry in self.root.join(directory).read_dir()? {
+            let entry = entry?;
+            let name = entry.file_name();
+            let path = format!("{directory}/{}", name.to_string_lossy());
+
+            if name.to_str().is_none() {
+                self.findings
+                    .error(&path, 1, "the name is not UTF-8; rename the file");
+            } else if name != ".git" && !self.is_full() {
+                self.add(&path, entry.file_type()?.is_dir());
+            }
+        }
+        Ok(())
+    }
+
+    fn add_file(&mut self, path: &str) {
+        match self.read_file(path) {
+            Ok(file) => self.insert(path, file),
+            Err(error) => {
+                let message = describe_error(&error, self.root.join(path).is_symlink());
+                self.findings.error(path, 1, message);
+            }
+        }
+    }
+
+    fn read_file(&self, path: &str) -> Result<SourceFile, IncludeError> {
+        let bytes = self.includes.read(path)?;
+        let mode = self.root.join(path).metadata()?.permissions().mode();
+
+        // Use only the owner's bit, as git does.
+        Ok(SourceFile {
+            bytes,
+            is_executable: mode & 0o100 != 0,
+        })
+    }
+
+    fn insert(&mut self, path: &str, file: SourceFile) {
+        if self.is_full() {
+            return;
+        }
+        self.total_bytes += file.bytes.len();
+        self.sources.files.insert(path.to_owned(), file);
+
+        if self.is_full() {
+            let message = format!(
+                "the directory has more than {APPLY_KEYS_MAX} files or {} MiB; fetch an archive with `prepare`",
+                TOTAL_BYTES_MAX >> 20
+            );
+            self.findings.error(path, 1, message);
+        }
+    }
+
+    fn is_full(&self) -> bool {
+        self.total_bytes > TOTAL_BYTES_MAX || self.sources.files.len() > APPLY_KEYS_MAX
+    }
+}
+
+fn describe_error(error: &IncludeError, is_link: bool) -> String {
+    let is_too_large = matches!(error, IncludeError::Unreadable(cause) if cause.kind() == io::ErrorKind::FileTooLarge);
+    if is_too_large {
+        format!("{error}; fetch a large file with `prepare`")
+    } else if is_link {
+        // Give one message for all causes, so that it does not reveal which files exist elsewhere.
+        String::from(
+            "a link must lead to a file in the site's directory, or to one that git tracks in its repository; \
+             for a link on the host, use `link` below `files` in service.yaml",
+        )
+    } else {
+        format!("cannot read the file: {error}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn links_are_followed_only_inside_the_site() -> io::Result<()> {
+        let outer = tempfile::tempdir()?;
+        let root = outer.path().join("site");
+        let files = root.join("services/a/files");
+        fs::create_dir_all(&files)?;
+        fs::write(root.join(SITE_FILE), "")?;
+        fs::write(root.join("shared"), "inside")?;
+        fs::write(outer.path().join("private"), "outside")?;
+        symlink("../../../shared", files.join("good"))?;
+        symlink("user@laptop.123", files.join(".#good"))?;
+
+        let sources = load(&root.join(SITE_FILE)).expect("the site loads");
+        assert_eq!(sources.files["services/a/files/good"].bytes, b"inside");
+
+        symlink("../../../../private", files.join("bad"))?;
+        let errors = load(&root.join(SITE_FILE)).expect_err("the link is refused");
+        assert_eq!(errors[0].file, "services/a/files/bad");
+        Ok(())
+    }
+
+    #[test]
+    fn a_keys_file_is_no_site_whatever_its_name() -> io::Result<()> {
+        let root = tempfile::tempdir()?;
+        for (name, text, is_site) in [
+            ("site.yaml", "prefix: /a\nkeys: {members: 1}\n", false),
+            ("site.yaml", "keys: [\n", false),
+            ("site.yaml", "name: [\n", true),
+            ("staging.yaml", "groups: [\n", true),
+            ("other.yaml", "a: 1\n", false),
+        ] {
+            let path = root.path().join(name);
+            fs::write(&path, text)?;
+            assert_eq!(find_site_file(&path).is_some(), is_site, "{text}");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,36 @@
+//! Sites: directories that describe hosts and their services.
+//!
+//! `load` reads a directory into memory, and is the only module that touches the disk. `compile` turns the sources
+//! into hooks and keys, and `plan` compares those with a cluster.
+//!
+//! Equal sources must give equal keys in every later release, or an upgrade of `etcdctl` would restart services.
+
+mod announcer;
+mod compile;
+mod conflicts;
+mod diagnostic;
+mod document;
+mod hook;
+mod inventory;
+mod load;
+mod paths;
+pub(crate) mod plan;
+mod resolve;
+mod schema;
+mod service;
+mod settings;
+mod sources;
+mod variables;
+
+#[cfg(test)]
+mod tests;
+
+pub(crate) use compile::{Compiled, Place, compile};
+pub(crate) use diagnostic::Diagnostic;
+pub(crate) use inventory::{Header, parse_member_address};
+pub(crate) use load::{find_site_file, load, read_header};
+pub(crate) use schema::{SERVICE_SCHEMA, SITE_SCHEMA, list_schemas};
+pub(crate) use settings::NAME_RULE;
+pub(crate) use sources::SITE_FILE;
+#[cfg(test)]
+pub(crate) use sources::{SourceFile, Sources};

@@ -1,0 +1,349 @@
+//! Joins a service with the inventory: finds what its templates use, and evaluates its settings for each target.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::diagnostic::{Findings, find_line};
+use super::inventory::Inventory;
+use super::paths::Content;
+use super::service::{Field, Service};
+use super::sources::ANSIBLE_CONFIG;
+use super::variables::{Variables, is_defined};
+use crate::template::engine::RenderError;
+use crate::template::site::{SiteVars, VarValue, evaluate, scan};
+use crate::yaml::report::quoted;
+
+/// The parts of a site that all its services share.
+pub(super) struct Scope<'a> {
+    pub(super) inventory: &'a Inventory,
+    pub(super) variables: &'a Variables,
+    /// The secrets that any service lists.
+    pub(super) secrets: BTreeSet<String>,
+}
+
+pub(super) struct Resolved<'a> {
+    pub(super) service: &'a Service<'a>,
+    /// The settings of each target that runs the service.
+    pub(super) targets: BTreeMap<String, Values<'a>>,
+    /// The variables that the service's templates can reach.
+    pub(super) vars: SiteVars,
+    pub(super) usage: Usage<'a>,
+}
+
+/// The canonical text of each setting, by its path and its name.
+#[derive(Default, PartialEq, Eq)]
+pub(super) struct Values<'a>(BTreeMap<&'a str, BTreeMap<&'static str, String>>);
+
+/// The inputs that a service's templates use.
+#[derive(Default)]
+pub(super) struct Usage<'a> {
+    words: BTreeSet<String>,
+    /// The paths whose content depends on a secret.
+    pub(super) private_paths: BTreeSet<&'a str>,
+    /// The arguments of `backends()`, each with the file and the line of a call.
+    pub(super) backends: BTreeMap<String, (&'a str, usize)>,
+}
+
+impl Values<'_> {
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.get_for_path("", name)
+    }
+
+    pub(super) fn get_for_path(&self, path: &str, name: &str) -> Option<&str> {
+        self.0.get(path)?.get(name).map(String::as_str)
+    }
+
+    pub(super) fn unit(&self) -> Option<&str> {
+        self.get("restart").or_else(|| self.get("reload"))
+    }
+}
+
+impl Scope<'_> {
+    pub(super) fn resolve<'a>(
+        &self,
+        service: &'a Service<'a>,
+        findings: &mut Findings,
+    ) -> Resolved<'a> {
+        let names = self.inventory.list_targets(service.name);
+        let with_all_hosts = || self.select(service, &(&names | &self.inventory.header.hosts));
+
+        let mut vars = self.select(service, &names);
+        let mut usage = scan_templates(service, &vars, findings);
+        if usage.words.contains("hostvars") {
+            vars = with_all_hosts();
+            usage = scan_templates(service, &vars, findings);
+        }
+        refuse_copied_templates(service, &vars, findings);
+
+        let targets = match scan_settings(service, &vars, findings) {
+            Some(words) if words.contains("hostvars") => {
+                evaluate_settings(service, &with_all_hosts(), &names, findings)
+            }
+            Some(_) => evaluate_settings(service, &vars, &names, findings),
+            None => None,
+        };
+
+        if let Some(line) = self.variables.managed_line
+            && !names.is_empty()
+            && usage.words.contains("ansible_managed")
+            && !is_defined(&vars, "ansible_managed")
+        {
+            let message = "a site does not take ansible_managed from this file; also set it in group_vars/all.yml";
+            findings.error(ANSIBLE_CONFIG, line, message);
+        }
+
+        vars.secrets = service.secrets.keys().cloned().collect();
+        vars.retain_reachable(&usage.words, &Vec::from_iter(names));
+        Resolved {
+            service,
+            targets: targets.unwrap_or_default(),
+            vars,
+            usage,
+        }
+    }
+
+    /// Returns the service's variables with the secrets of all services, so that a scan also finds unlisted ones.
+    fn select(&self, service: &Service<'_>, targets: &BTreeSet<String>) -> SiteVars {
+        SiteVars {
+            defaults: service.defaults.clone(),
+            overrides: service.overrides.clone(),
+            secrets: self.secrets.clone(),
+            ..self.variables.select(self.inventory, targets)
+        }
+    }
+}
+
+fn scan_templates<'a>(
+    service: &'a Service<'a>,
+    vars: &SiteVars,
+    findings: &mut Findings,
+) -> Usage<'a> {
+    let mut usage = Usage::default();
+    for (dest, path) in &service.paths {
+        let Content::File {
+            template: Some(text),
+            ..
+        } = path.content
+        else {
+            continue;
+        };
+        let uses = match scan(&path.file, text, vars) {
+            Ok(uses) => uses,
+            Err(error) => {
+                findings.error(
+                    &path.file,
+                    error.line.unwrap_or(1),
+                    strip_place(&path.file, &error),
+                );
+                continue;
+            }
+        };
+
+        for secret in &uses.secrets {
+            if service.secrets.contains_key(secret) {
+                usage.private_paths.insert(dest.as_str());
+            } else if uses.reads.contains(secret) {
+                let message = format!(
+                    "{secret} is a secret that this service does not list; add it to `secrets` in {}",
+                    service.file
+                );
+                findings.error(&path.file, find_line(text, secret), message);
+            }
+        }
+        for backend in uses.backends {
+            let is_call = |line: &str| {
+                line.contains("backends") && line.split(['\'', '"']).any(|part| part == backend)
+            };
+            let line = text.lines().position(is_call).unwrap_or(0) + 1;
+            usage
+                .backends
+                .entry(backend)
+                .or_insert((path.file.as_str(), line));
+        }
+        usage.words.extend(uses.words);
+    }
+    usage
+}
+
+/// Refuses a file that prints one of the site's variables, but lacks `.j2`.
+fn refuse_copied_templates(service: &Service<'_>, vars: &SiteVars, findings: &mut Findings) {
+    let starts_with_variable = |expression: &str| {
+        let name = expression
+            .trim_start()
+            .split([' ', '}', '|', '.', '['])
+            .next()
+            .unwrap_or_default();
+        name == "inventory_hostname" || is_defined(vars, name) || vars.secrets.contains(name)
+    };
+    let has_variable = |line: &str| {
+        let lists_backends = line.contains("{%") && line.contains("backends(");
+        lists_backends || line.split("{{").skip(1).any(starts_with_variable)
+    };
+
+    for path in service.paths.values() {
+        if let Content::File {
+            source,
+            template: None,
+            ..
+        } = path.content
+            && let Ok(text) = str::from_utf8(&source.bytes)
+            && let Some(index) = text.lines().position(has_variable)
+        {
+            findings.error(
+                &path.file,
+                index + 1,
+                "the file would be copied with this tag in it; add .j2 to its name, and put a literal tag into {% raw %}",
+            );
+        }
+    }
+}
+
+/// Checks the settings that use variables, and returns the words that they can reach.
+fn scan_settings(
+    service: &Service<'_>,
+    vars: &SiteVars,
+    findings: &mut Findings,
+) -> Option<BTreeSet<String>> {
+    let mut words = BTreeSet::new();
+    for field in service.fields.iter().filter(|field| field.is_template) {
+        let name = field.name;
+        let uses = match scan(name, &field.text, vars) {
+            Ok(uses) => uses,
+            Err(error) => {
+                return findings.reject(
+                    &service.file,
+                    service.locate(field, error.line),
+                    strip_place(name, &error),
+                );
+            }
+        };
+
+        let input = match uses.secrets.first() {
+            Some(secret) => format!("the secret {secret}"),
+            None if !uses.backends.is_empty() => String::from("backends()"),
+            None => {
+                words.extend(uses.words);
+                continue;
+            }
+        };
+        let message =
+            format!("`{name}` cannot depend on {input}; use that in a template below files/");
+        return findings.reject(&service.file, field.position.line, message);
+    }
+    Some(words)
+}
+
+/// Returns the settings of each target. Stops at the first error, which most other targets would repeat.
+fn evaluate_settings<'a>(
+    service: &'a Service<'a>,
+    vars: &SiteVars,
+    names: &BTreeSet<String>,
+    findings: &mut Findings,
+) -> Option<BTreeMap<String, Values<'a>>> {
+    let names: Vec<String> = names.iter().cloned().collect();
+    let rows = evaluate_templates(service, vars, &names, findings)?;
+
+    let mut targets = BTreeMap::new();
+    for (target, row) in names.into_iter().zip(rows) {
+        let mut results = row.into_iter();
+        let mut values = Values::default();
+
+        for field in &service.fields {
+            let value = if field.is_template {
+                results.next().unwrap_or(VarValue::Null)
+            } else {
+                VarValue::Text(field.text.clone())
+            };
+            let is_string = matches!(value, VarValue::Text(_));
+            let text = value.to_text();
+
+            let Some(canonical) = text
+                .as_deref()
+                .and_then(|text| field.kind.normalize(text, is_string))
+            else {
+                let found = text
+                    .as_deref()
+                    .map_or_else(|| String::from("no single value"), quoted);
+                let message = format!(
+                    "`{}` on {target}: expected {}, found {found}",
+                    field.name,
+                    field.kind.describe()
+                );
+                return findings.reject(&service.file, field.position.line, message);
+            };
+            values
+                .0
+                .entry(field.path.as_str())
+                .or_default()
+                .insert(field.name, canonical);
+        }
+
+        check_health(service, &values, findings);
+        targets.insert(target, values);
+    }
+    Some(targets)
+}
+
+/// Refuses a `health` path that was probably meant as a command, and the reverse.
+fn check_health(service: &Service<'_>, values: &Values<'_>, findings: &mut Findings) {
+    let Some(health) = values.get("health") else {
+        return;
+    };
+    let has_port = values.get("port").is_some();
+    let is_path = health.starts_with('/');
+
+    if is_path && !has_port {
+        service.refuse(
+            "health",
+            "an HTTP path needs `port`; to run a program, write `exec /path`",
+            findings,
+        );
+    } else if !is_path && has_port && !health.contains(char::is_whitespace) {
+        let message = format!(
+            "`health` is ambiguous; write /{health} for an HTTP path, or `exec {health}` for a program"
+        );
+        service.refuse("health", message, findings);
+    }
+}
+
+/// Returns one row for each target, with the values of the settings that use variables.
+fn evaluate_templates(
+    service: &Service<'_>,
+    vars: &SiteVars,
+    targets: &[String],
+    findings: &mut Findings,
+) -> Option<Vec<Vec<VarValue>>> {
+    let fields: Vec<&Field> = service
+        .fields
+        .iter()
+        .filter(|field| field.is_template)
+        .collect();
+    if fields.is_empty() || targets.is_empty() {
+        return Some(vec![Vec::new(); targets.len()]);
+    }
+
+    let templates: Vec<VarValue> = fields
+        .iter()
+        .map(|field| VarValue::Template(field.text.clone()))
+        .collect();
+    let error = match evaluate(vars, targets, &templates) {
+        Ok(rows) => return Some(rows),
+        Err(error) => error,
+    };
+
+    let field = fields.get(error.value).unwrap_or(&fields[0]);
+    let line = error
+        .variable
+        .as_deref()
+        .map(|name| find_line(&field.text, name));
+    let message = format!("`{}` on {}: {}", field.name, error.target, error.message);
+    findings.reject(&service.file, service.locate(field, line), message)
+}
+
+/// Returns the description of an error without its `NAME:LINE:`, which a diagnostic has already.
+fn strip_place<'e>(name: &str, error: &'e RenderError) -> &'e str {
+    let rest = error
+        .description
+        .strip_prefix(name)
+        .and_then(|rest| rest.split_once(": "));
+    rest.map_or(error.description.as_str(), |(_, reason)| reason)
+}

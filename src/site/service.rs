@@ -1,0 +1,226 @@
+//! Reads the directory of a service. Its settings may still contain variables.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::diagnostic::Findings;
+use super::document::{Document, Names, read_names, read_pairs};
+use super::paths::{Content, Paths, read_paths};
+use super::settings::{Kind, NAME_RULE, PATH, SERVICE, Setting, Shape};
+use super::sources::{Sources, is_ignored};
+use super::variables::read_file;
+use crate::fleet::site::layout::is_valid_name;
+use crate::template::site::Layer;
+use crate::util::nearest::nearest;
+use crate::yaml::lines::find_scalar_line;
+use crate::yaml::node::Node;
+use crate::yaml::report::{Position, suggestion};
+
+const ENTRIES: [&str; 4] = ["service.yaml", "files", "defaults.yml", "vars.yml"];
+
+pub(super) struct Service<'s> {
+    pub(super) name: &'s str,
+    /// The path of `service.yaml`.
+    pub(super) file: String,
+    text: String,
+    pub(super) fields: Vec<Field>,
+    pub(super) secrets: Names,
+    pub(super) paths: Paths<'s>,
+    pub(super) defaults: Layer,
+    pub(super) overrides: Layer,
+}
+
+/// A scalar setting of a service, or of one of its paths.
+pub(super) struct Field {
+    /// The path that has the setting. It is empty for a setting of the service.
+    pub(super) path: String,
+    pub(super) name: &'static str,
+    pub(super) kind: Kind,
+    pub(super) text: String,
+    pub(super) is_template: bool,
+    pub(super) position: Position,
+}
+
+/// Reads all services of the directory, whether or not the site runs them.
+pub(super) fn read_services<'s>(
+    sources: &'s Sources,
+    findings: &mut Findings,
+) -> BTreeMap<&'s str, Service<'s>> {
+    let mut names = BTreeSet::new();
+    for path in sources
+        .list_below("services")
+        .into_iter()
+        .filter(|path| !is_ignored(path))
+    {
+        let mut parts = path.split('/');
+        let message = match parts.next().zip(parts.next()) {
+            None => String::from(
+                "a service is a directory; move its settings to services/NAME/service.yaml",
+            ),
+            Some((name, _)) if !is_valid_name(name) => {
+                format!("rename the directory {name}: a service needs {NAME_RULE}")
+            }
+            Some((_, entry)) if !ENTRIES.contains(&entry) => {
+                format!(
+                    "a service has only {}, so move or rename {entry}{}",
+                    ENTRIES.join(", "),
+                    suggestion(entry, ENTRIES)
+                )
+            }
+            Some((name, _)) => {
+                names.insert(name);
+                continue;
+            }
+        };
+        findings.error(&format!("services/{path}"), 1, message);
+    }
+
+    names
+        .into_iter()
+        .filter_map(|name| Some((name, Service::read(sources, name, findings)?)))
+        .collect()
+}
+
+impl<'s> Service<'s> {
+    fn read(sources: &'s Sources, name: &'s str, findings: &mut Findings) -> Option<Self> {
+        let directory = format!("services/{name}");
+        let file = format!("{directory}/service.yaml");
+        let document = Document::read(sources, &file, SERVICE, true, findings)?;
+
+        let mut fields = list_fields(&document, "", &document.root, SERVICE);
+        for (key, section) in read_pairs(&document.root, "files") {
+            fields.extend(list_fields(
+                &document,
+                key.scalar().unwrap_or_default(),
+                section,
+                PATH,
+            ));
+        }
+
+        let service = Self {
+            name,
+            file,
+            fields,
+            secrets: read_names(&document.root, "secrets"),
+            paths: read_paths(sources, &directory, &document, findings),
+            defaults: read_file(sources, &format!("{directory}/defaults.yml"), findings)
+                .unwrap_or_default(),
+            overrides: read_file(sources, &format!("{directory}/vars.yml"), findings)
+                .unwrap_or_default(),
+            text: document.text,
+        };
+        service.check_combinations(findings);
+        service.check_unit_name(findings);
+        service.check_prepare(findings);
+        Some(service)
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Field> {
+        self.fields.iter().find(|field| field.name == name)
+    }
+
+    /// Returns the line of `service.yaml` that has this line of a setting's text.
+    pub(super) fn locate(&self, field: &Field, line: Option<usize>) -> usize {
+        find_scalar_line(&self.text, field.position, line)
+    }
+
+    /// Reports an error at the setting `name`, if the service has that setting.
+    pub(super) fn refuse(&self, name: &str, message: impl Into<String>, findings: &mut Findings) {
+        if let Some(field) = self.get(name) {
+            findings.error(&self.file, field.position.line, message);
+        }
+    }
+
+    fn find_unit(&self) -> Option<&Field> {
+        self.get("restart").or_else(|| self.get("reload"))
+    }
+
+    fn check_combinations(&self, findings: &mut Findings) {
+        if self.get("restart").is_some() {
+            self.refuse(
+                "reload",
+                "a service has either `restart` or `reload`; remove one of them",
+                findings,
+            );
+        }
+        if self.find_unit().is_some() {
+            return;
+        }
+
+        self.refuse(
+            "port",
+            "`port` needs the unit that listens there; add `restart` or `reload`",
+            findings,
+        );
+        for name in ["health-timeout", "healthy-for"] {
+            if self.get("health").is_none() && self.get(name).is_some_and(|field| field.text != "0")
+            {
+                self.refuse(
+                    name,
+                    format!("`{name}` needs `restart`, `reload` or `health`"),
+                    findings,
+                );
+            }
+        }
+    }
+
+    /// Refuses a unit whose name nearly matches a unit file of the service.
+    fn check_unit_name(&self, findings: &mut Findings) {
+        let Some(field) = self
+            .find_unit()
+            .filter(|field| !field.text.contains(['.', '@', '{']))
+        else {
+            return;
+        };
+        let files = self
+            .paths
+            .iter()
+            .filter(|(_, path)| matches!(path.content, Content::File { .. }));
+        let units = files.filter_map(|(dest, _)| {
+            dest.strip_prefix("/etc/systemd/system/")?
+                .strip_suffix(".service")
+        });
+
+        let written = &field.text;
+        if let Some(meant) = nearest(written, units)
+            && meant != written
+        {
+            let message = format!(
+                "the service's unit file is {meant}.service; write {meant}, or {written}.service if you mean another unit"
+            );
+            self.refuse(field.name, message, findings);
+        }
+    }
+
+    fn check_prepare(&self, findings: &mut Findings) {
+        if let Some(field) = self.get("prepare")
+            && let Some(program) = field.text.split_whitespace().next()
+            && self
+                .paths
+                .get(program)
+                .is_some_and(|path| matches!(path.content, Content::File { .. }))
+        {
+            let message = format!(
+                "`prepare` runs before {program} is written; put the script's text into `prepare`"
+            );
+            self.refuse("prepare", message, findings);
+        }
+    }
+}
+
+fn list_fields(document: &Document, path: &str, section: &Node, table: &[Setting]) -> Vec<Field> {
+    let to_field = |setting: &Setting| {
+        let Shape::Scalar(kind) = setting.shape else {
+            return None;
+        };
+        let node = section.get(setting.name)?;
+        Some(Field {
+            path: path.to_owned(),
+            name: setting.name,
+            kind,
+            text: node.scalar().unwrap_or_default().to_owned(),
+            is_template: document.is_template(node),
+            position: node.position,
+        })
+    };
+    table.iter().filter_map(to_field).collect()
+}

@@ -1,0 +1,329 @@
+//! Reads the variables of groups and hosts, and arranges them in Ansible's order of precedence.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::diagnostic::Findings;
+use super::document::read_pairs;
+use super::inventory::{ALL, Inventory};
+use super::sources::{ANSIBLE_CONFIG, Sources, is_ignored};
+use crate::template::site::{Layer, SiteVars, TargetVars, VarValue, is_reserved, read_layer};
+use crate::yaml::node::{Node, key_without_space, missing_space};
+use crate::yaml::read::read_first;
+use crate::yaml::report::suggestion;
+use crate::yaml::strict::read_strictly;
+
+const EXTENSIONS: [&str; 3] = [".yml", ".yaml", ".json"];
+
+/// The variables of a site's groups and hosts, by the name of their owner.
+pub(super) struct Variables {
+    inline: BTreeMap<String, Layer>,
+    groups: BTreeMap<String, Layer>,
+    hosts: BTreeMap<String, Layer>,
+    /// The line of `ansible.cfg` that sets `ansible_managed`.
+    pub(super) managed_line: Option<usize>,
+}
+
+impl Variables {
+    /// Reads the variables of a valid site file. `others` are the sites that share its variable files.
+    pub(super) fn read(
+        sources: &Sources,
+        inventory: &Inventory,
+        others: &[Inventory],
+        findings: &mut Findings,
+    ) -> Self {
+        let sites = || others.iter().chain([inventory]);
+        let groups = sites()
+            .flat_map(|site| site.groups.keys())
+            .map(String::as_str)
+            .collect();
+        let hosts =
+            sites().flat_map(|site| site.header.hosts.iter().chain(site.header.members.keys()));
+        let hosts = hosts.map(String::as_str).collect();
+
+        Self {
+            inline: read_inline(sources, findings).unwrap_or_default(),
+            groups: read_directory(sources, "group", &groups, findings),
+            hosts: read_directory(sources, "host", &hosts, findings),
+            managed_line: check_ansible_config(sources, findings),
+        }
+    }
+
+    /// Returns the variables of these targets. Each layer is stored once, however many targets have it.
+    pub(super) fn select(&self, inventory: &Inventory, targets: &BTreeSet<String>) -> SiteVars {
+        let mut layers = Vec::new();
+        let mut indexes = BTreeMap::new();
+        let mut selected = BTreeMap::new();
+
+        for target in targets {
+            let groups = inventory.targets[target].as_slice();
+            let ranks = [
+                (&self.inline, groups),
+                (&self.groups, groups),
+                (&self.hosts, std::slice::from_ref(target)),
+            ];
+
+            let mut stack = Vec::new();
+            for (rank, (by_owner, owners)) in ranks.into_iter().enumerate() {
+                for (owner, layer) in owners
+                    .iter()
+                    .filter_map(|owner| by_owner.get_key_value(owner))
+                {
+                    stack.push(*indexes.entry((rank, owner)).or_insert_with(|| {
+                        layers.push(layer.clone());
+                        layers.len() - 1
+                    }));
+                }
+            }
+
+            let mut group_names: Vec<String> =
+                groups.iter().filter(|name| *name != ALL).cloned().collect();
+            group_names.sort();
+            selected.insert(
+                target.clone(),
+                TargetVars {
+                    layers: stack,
+                    group_names,
+                },
+            );
+        }
+
+        let groups = inventory.groups.iter().map(|(name, group)| {
+            let hosts = group
+                .targets
+                .iter()
+                .filter(|target| !target.starts_with('@'));
+            (name.clone(), hosts.cloned().collect())
+        });
+        SiteVars {
+            layers,
+            targets: selected,
+            groups: groups.collect(),
+            ..SiteVars::default()
+        }
+    }
+}
+
+/// Returns whether any layer sets the variable.
+pub(super) fn is_defined(vars: &SiteVars, name: &str) -> bool {
+    let mut layers = vars.layers.iter().chain([&vars.defaults, &vars.overrides]);
+    layers.any(|layer| layer.contains_key(name))
+}
+
+/// Reads a variable file. Returns `None` if it is missing, encrypted or invalid.
+pub(super) fn read_file(sources: &Sources, file: &str, findings: &mut Findings) -> Option<Layer> {
+    if !sources.files.contains_key(file) {
+        return None;
+    }
+    let text = sources.read_text(file, findings)?;
+    if is_encrypted(&text) {
+        findings.warn(
+            file,
+            1,
+            "skipped, because the file is encrypted; pipe its content to --secrets",
+        );
+        return None;
+    }
+
+    let entries = match read_layer(&text, false) {
+        Ok(entries) => entries,
+        Err((line, message)) => return findings.reject(file, line, message),
+    };
+    if let Ok((root, _)) = read_first(&text) {
+        check_slips(file, &root, false, findings);
+        if let Some(key) = root.find_duplicate() {
+            findings.warn(
+                file,
+                key.position.line,
+                "this name is repeated, and only its last value counts",
+            );
+        }
+    }
+    Some(
+        entries
+            .into_iter()
+            .map(|(name, _, value)| (name, value))
+            .collect(),
+    )
+}
+
+fn is_encrypted(text: &str) -> bool {
+    let is_sops_section = |line: &str| line.starts_with("sops:") || line.contains("\"sops\":");
+    text.starts_with("$ANSIBLE_VAULT;")
+        || (text.contains("ENC[AES256_GCM,") && text.lines().any(is_sops_section))
+}
+
+/// Reports variables that are valid YAML, but do not have the value that they seem to have.
+fn check_slips(file: &str, mapping: &Node, is_site_file: bool, findings: &mut Findings) {
+    for (key, value) in mapping.pairs() {
+        let line = key.position.line;
+        if let Some(name) = key.plain().and_then(key_without_space) {
+            findings.error(file, line, missing_space(name));
+        }
+        if let Some(name) = key.scalar().filter(|name| is_reserved(name)) {
+            findings.error(
+                file,
+                line,
+                format!("{name} is a built-in variable; choose another name"),
+            );
+        }
+
+        if let Some(text) = value.plain()
+            && let Some((_, fraction)) = text.split_once('.')
+            && fraction.len() > 1
+            && fraction.ends_with('0')
+            && fraction.bytes().all(|digit| digit.is_ascii_digit())
+            && let Ok(number) = text.parse::<f64>()
+        {
+            let message = format!(
+                "YAML reads {text} as the number {number:?}; write that number, or put a version in quotes"
+            );
+
+            // Only warn outside the site file, so that Ansible's variable files work unchanged.
+            if is_site_file {
+                findings.error(file, line, message);
+            } else {
+                findings.warn(file, line, message);
+            }
+        }
+    }
+}
+
+/// Reads the `vars` of each group in the site file.
+fn read_inline(sources: &Sources, findings: &mut Findings) -> Option<BTreeMap<String, Layer>> {
+    let file = &sources.site_file;
+    let text = sources.read_text(file, findings)?;
+    let entries = match read_layer(&text, false) {
+        Ok(entries) => entries,
+        Err((line, message)) => return findings.reject(file, line, message),
+    };
+    let root = match read_strictly(&text) {
+        Ok((root, _)) => root,
+        Err(error) => return findings.reject(file, error.position.line, error.cause),
+    };
+    let Some((_, _, VarValue::Map(groups))) =
+        entries.into_iter().find(|(name, ..)| name == "groups")
+    else {
+        return None;
+    };
+
+    // Take the names from the nodes, because a group such as `no` would be typed as a boolean.
+    let mut layers = BTreeMap::new();
+    for ((key, section), (_, typed)) in read_pairs(&root, "groups").iter().zip(groups) {
+        let Some(node) = section.get("vars") else {
+            continue;
+        };
+        check_slips(file, node, true, findings);
+        if let Some(priority) = node.get("ansible_group_priority") {
+            let message = "ansible_group_priority is not supported; make the stronger group a child of the other";
+            findings.error(file, priority.position.line, message);
+        }
+
+        if let Some(layer) = typed.get("vars").cloned().and_then(to_layer) {
+            layers.insert(key.scalar()?.to_owned(), layer);
+        } else {
+            findings.error(
+                file,
+                node.position.line,
+                "the name of a variable must be a word, not a number or a flag",
+            );
+        }
+    }
+    Some(layers)
+}
+
+/// Converts a mapping whose keys are all text.
+fn to_layer(value: VarValue) -> Option<Layer> {
+    let VarValue::Map(pairs) = value else {
+        return None;
+    };
+
+    let mut layer = Layer::new();
+    for (key, value) in pairs {
+        let VarValue::Text(name) = key else {
+            return None;
+        };
+        layer.insert(name, value);
+    }
+    Some(layer)
+}
+
+/// Reads `group_vars` or `host_vars`. `known` has the groups or hosts of all sites of the directory.
+fn read_directory(
+    sources: &Sources,
+    noun: &str,
+    known: &BTreeSet<&str>,
+    findings: &mut Findings,
+) -> BTreeMap<String, Layer> {
+    let directory = format!("{noun}_vars");
+    let mut paths = sources.list_below(&directory);
+    paths.retain(|path| known.contains(path) || !is_ignored(path));
+    paths.sort_by(|left, right| left.split('/').cmp(right.split('/')));
+
+    let mut layers: BTreeMap<String, Layer> = BTreeMap::new();
+    let mut entries = BTreeMap::new();
+    for path in paths {
+        let file = format!("{directory}/{path}");
+        let (entry, below) = path.split_once('/').unwrap_or((path, ""));
+        if !is_read_by_ansible(below) {
+            findings.warn(
+                &file,
+                1,
+                "skipped, as Ansible would; a variable file ends in .yml, .yaml or .json",
+            );
+            continue;
+        }
+        let Some(layer) = read_file(sources, &file, findings) else {
+            continue;
+        };
+
+        let owner = EXTENSIONS
+            .iter()
+            .find_map(|extension| entry.strip_suffix(extension))
+            .unwrap_or(entry);
+        let first = *entries.entry(owner).or_insert(entry);
+        if !known.contains(owner) {
+            let remedy = suggestion(owner, known.iter().copied());
+            findings.error(
+                &file,
+                1,
+                format!(
+                    "no site file has the {noun} {owner}, so rename or remove this file{remedy}"
+                ),
+            );
+        } else if first != entry {
+            findings.error(
+                &file,
+                1,
+                format!(
+                    "{directory}/{first} also has the variables of {owner}; keep only one of them"
+                ),
+            );
+        }
+        layers.entry(owner.to_owned()).or_default().extend(layer);
+    }
+    layers
+}
+
+/// Returns whether Ansible reads this path below the directory of a group or a host.
+fn is_read_by_ansible(path: &str) -> bool {
+    let (directories, name) = path.rsplit_once('/').unwrap_or(("", path));
+    let has_known_extension = EXTENSIONS.iter().any(|extension| name.ends_with(extension));
+    !directories.contains('.') && (has_known_extension || !name.contains('.'))
+}
+
+/// Refuses an `ansible.cfg` with which Ansible combines variables differently. Returns the line of `ansible_managed`.
+fn check_ansible_config(sources: &Sources, findings: &mut Findings) -> Option<usize> {
+    let text = String::from_utf8_lossy(&sources.files.get(ANSIBLE_CONFIG)?.bytes);
+
+    let mut managed_line = None;
+    for (index, line) in text.lines().enumerate() {
+        let (name, value) = line.split_once(['=', ':']).unwrap_or_default();
+        if name.trim() == "ansible_managed" {
+            managed_line = Some(index + 1);
+        } else if name.trim() == "hash_behaviour" && value.trim().starts_with("merge") {
+            let message = "a site replaces whole variables; use the filter `combine`, and remove hash_behaviour";
+            findings.error(ANSIBLE_CONFIG, index + 1, message);
+        }
+    }
+    managed_line
+}

@@ -16,7 +16,7 @@ use super::sync::lock;
 use super::{Client, Request, v3};
 use crate::cluster::Address;
 use crate::fleet::history::CLAIM_HEADER;
-use crate::net::http::{Connection, OWN_AGENT, SendError};
+use crate::net::http::{AS_HOST, Connection, OWN_AGENT, SendError};
 use crate::net::pool::Pool;
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, ProxyRule};
@@ -56,6 +56,12 @@ impl Client {
         self
     }
 
+    /// Asks for the rights of the host whose certificate the connector shows. A member's certificate gives root's.
+    pub(crate) fn with_host_rights(mut self) -> Self {
+        self.transport.acts_as_host = true;
+        self
+    }
+
     /// Sets the timeout for opening a connection.
     pub(crate) fn with_connect_timeout(mut self, limit: Duration) -> Self {
         self.transport.options.timeout = limit;
@@ -80,6 +86,8 @@ pub(super) struct Transport {
     pub(super) login: v3::Login,
     /// The value of [`CLAIM_HEADER`].
     pub(super) claim: Option<String>,
+    /// Whether requests have the header [`AS_HOST`].
+    acts_as_host: bool,
     /// The servers that are sent the credentials.
     trusted: Mutex<Vec<Address>>,
 }
@@ -96,6 +104,7 @@ impl Transport {
             channels: None,
             message_limits: MessageLimits::default(),
             claim: None,
+            acts_as_host: false,
             body_bytes_max: BODY_BYTES_MAX,
             authorization: Mutex::default(),
             login: v3::Login::default(),
@@ -253,6 +262,9 @@ impl Transport {
         }
         if let Some(claim) = self.claim.as_ref().filter(|_| !request.method.is_safe()) {
             message = message.header(CLAIM_HEADER, claim);
+        }
+        if self.acts_as_host {
+            message = message.header(AS_HOST.0, AS_HOST.1);
         }
         if request.target == v3::WATCH {
             // A member that loses its leader ends the stream.

@@ -24,6 +24,12 @@ pub(crate) const OWN_SERVER: HeaderName = HeaderName::from_static("x-oxetcd-serv
 /// The `User-Agent` of our clients. A member whose v2 API is off still serves their requests for administration.
 pub(crate) const OWN_AGENT: HeaderValue = HeaderValue::from_static("oxetcd");
 
+/// The header with which a worker or standby marks the requests of root at its socket. It removes it from all requests that it gets.
+pub(crate) const AS_HOST: (HeaderName, HeaderValue) = (
+    HeaderName::from_static("x-oxetcd-as-host"),
+    HeaderValue::from_static("true"),
+);
+
 /// A connection to one server. It closes once it and the body of its last response are dropped.
 pub(crate) struct Connection {
     sender: SendRequest<Full<Bytes>>,

@@ -28,9 +28,9 @@ const AUTHORITY: &str = "etcd CA";
 const AUTHORITY_DAYS: u16 = 3650;
 
 /// The files of a certificate's holder. They have the names of the systemd credentials that etcd.service reads.
-pub(super) const CERTIFICATE: &str = "etcd.cert";
-pub(super) const KEY: &str = "etcd.key";
-pub(super) const CA: &str = "etcd.ca";
+pub(in crate::ctl) const CERTIFICATE: &str = "etcd.cert";
+pub(in crate::ctl) const KEY: &str = "etcd.key";
+pub(in crate::ctl) const CA: &str = "etcd.ca";
 
 /// The names by which programs on the same host connect.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];

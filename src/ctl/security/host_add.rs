@@ -13,6 +13,7 @@ use x509_parser::pem::parse_x509_pem;
 
 use super::certificates::{CA, CERTIFICATE, KEY};
 use super::{auth, browser, host_api};
+use crate::access::ROOT;
 use crate::access::hosts::{HostRefusal, KeyId};
 use crate::cluster::join_token::P256Key;
 use crate::ctl::session::Session;
@@ -89,6 +90,46 @@ pub(in crate::ctl) async fn add(
         format!("Host {name} renewed; it keeps its key, and needs the files in {directory}")
     };
     auth::print_done(session, &done)
+}
+
+/// Renews the administrator whose key is in `directory`, or else enrols a new key there. Returns the client's name.
+///
+/// `default_name` applies only to a new key, so that a renamed laptop keeps its enrolment.
+pub(in crate::ctl) async fn add_administrator(
+    session: &Session,
+    directory: &Path,
+    given_name: Option<&str>,
+    default_name: &str,
+    ttl: u64,
+) -> Result<String, Exit> {
+    let files = Files::open(directory)?;
+    let list = host_api::list(session).await?;
+    let current = list.hosts.iter().find(|host| {
+        host.role == ROOT && !host.revoked && files.key.is_some_and(|key| is_key_of(host, &key))
+    });
+    let current_name = current.map(|host| host.name.as_str());
+    let name = given_name.or(current_name).unwrap_or(default_name);
+
+    let role = ROOT.to_owned();
+    let ttl = Some(ttl);
+    let issued: Issued = if current_name == Some(name) {
+        let key = files.key.map(|key| key.to_string());
+        let client = Some(json!(NewClient { role, key, ttl }));
+        auth::parse(&host_api::send(session, Method::PUT, &format!("hosts/{name}"), client).await?)?
+    } else if list.get(name).is_none() {
+        enrol(session, name, role, ttl, &files).await?
+    } else {
+        return Err(Exit::refused(format!(
+            "{name} is revoked, or enrolled with another key or role: choose another --name"
+        )));
+    };
+
+    let certificate = issued
+        .certificate
+        .ok_or_else(|| host_api::outdated("site login"))?;
+    files.write(CERTIFICATE, &certificate)?;
+    files.write(CA, &issued.ca)?;
+    Ok(name.to_owned())
 }
 
 /// Returns the public key for a renewal; none for the one that the cluster has recorded.

@@ -36,7 +36,7 @@ pub(crate) fn run(global: &GlobalOptions, _: &ArgMatches) -> Result<(), Exit> {
 }
 
 /// Returns 256 random bits as hex digits.
-pub(super) fn generate() -> Result<String, Exit> {
+pub(in crate::ctl) fn generate() -> Result<String, Exit> {
     let mut bytes = [0; Secret::BYTES];
     SystemRandom::new()
         .fill(&mut bytes)

@@ -90,26 +90,33 @@ fn create(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let secret = read_secret(Path::new(
         args::text(matches, "secret-file").unwrap_or_default(),
     ))?;
-    let now = Timestamp::now().as_second().unsigned_abs();
-    let id = generate(&SystemRandom::new())
-        .map_err(|_| Exit::usage("the system has no random numbers"))?;
-    let claims = Claims {
-        id: ShortId(id.expose()),
-        ca: Ca::derive(&secret)
-            .map_err(|error| Exit::usage(error.to_string()))?
-            .key,
-        expiry: args::read_number(matches, "ttl")
-            .filter(|ttl| *ttl > 0)
-            .map(|ttl| now.saturating_add(ttl)),
-        role,
-    };
+    let claims = make_claims(&secret, role, args::read_number(matches, "ttl"))?;
     let token = claims.clone().sign(&secret).to_text();
     let json = json!({ "token": token, "id": claims.id.to_string(), "role": claims.role, "expiry": claims.expiry });
     Ok(global.output.print_result(&format!("{token}\n"), &json)?)
 }
 
+/// Returns the claims of a new token. `ttl` is in seconds.
+pub(in crate::ctl) fn make_claims(
+    secret: &Secret,
+    role: String,
+    ttl: Option<u64>,
+) -> Result<Claims, Exit> {
+    let now = Timestamp::now().as_second().unsigned_abs();
+    let id = generate(&SystemRandom::new())
+        .map_err(|_| Exit::usage("the system has no random numbers"))?;
+    let ca = Ca::derive(secret).map_err(|error| Exit::usage(error.to_string()))?;
+
+    Ok(Claims {
+        id: ShortId(id.expose()),
+        ca: ca.key,
+        expiry: ttl.map(|ttl| now.saturating_add(ttl)),
+        role,
+    })
+}
+
 /// Reads the current secret. A world-readable file only gets a warning, since shell redirection creates one.
-fn read_secret(path: &Path) -> Result<Secret, Exit> {
+pub(in crate::ctl) fn read_secret(path: &Path) -> Result<Secret, Exit> {
     if let Some(kind) = protection::find_secret("SECRET_FILE", &path.to_string_lossy()) {
         return Err(Exit::usage(format!(
             "--secret-file: expected the path of a file, not {kind}"

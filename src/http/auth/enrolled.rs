@@ -3,18 +3,12 @@
 use std::sync::Arc;
 
 use hyper::HeaderMap;
-use hyper::header::{HeaderName, HeaderValue};
 use hyper::http::Extensions;
 
 use super::caller::is_via_proxy;
 use crate::access::Principal;
 use crate::access::hosts::HostIdentity;
-
-/// The header with which a worker or standby marks the requests of root at its socket. It removes it from all requests that it gets.
-pub(crate) const AS_HOST: (HeaderName, HeaderValue) = (
-    HeaderName::from_static("x-oxetcd-as-host"),
-    HeaderValue::from_static("true"),
-);
+pub(crate) use crate::net::http::AS_HOST;
 
 /// The host at the other end of a connection, as an extension of each of its requests.
 #[derive(Clone)]

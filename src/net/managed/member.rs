@@ -20,12 +20,16 @@ use tokio_rustls::rustls::{ServerConfig, SupportedProtocolVersion};
 use super::ca::{Ca, HostKey};
 use super::verify::{AnyKey, Members};
 use crate::access::hosts::KeyId;
+use crate::cluster::Address;
 use crate::cluster::join_token::{JoinToken, P256Key, ShortId};
 use crate::cluster::secret::Secret;
 use crate::net::certificate::server_name;
+use crate::net::explain::TlsError;
 use crate::net::tls::{Connector, Error};
 
 const ENDORSEMENT_PREFIX: &str = "urn:oxetcd:endorsement:";
+
+const FOREIGN_SERVER: &str = "it does not use -tls managed with a secret of this host";
 
 /// The managed TLS of a member or a standby, for both ports and for requests to other members.
 pub(crate) struct MemberTls {
@@ -93,6 +97,12 @@ impl MemberTls {
     /// Returns whether a certificate is that of a holder of one of the secrets.
     pub(crate) fn is_member(&self, certificate: &CertificateDer<'_>) -> bool {
         self.keys().members.include(certificate)
+    }
+
+    /// Returns whether the last handshake with `server` has shown that it holds none of the secrets.
+    pub(crate) fn is_foreign(&self, server: &Address) -> bool {
+        let failure = self.connector.failures.last(server);
+        matches!(failure, Some(TlsError::Other(text)) if text == FOREIGN_SERVER)
     }
 
     /// Returns the certificates of all CAs, as PEM.
@@ -193,10 +203,7 @@ impl Keys {
         let certificates = cas.iter().map(|ca| ca.issue_to_member(&key, hosts));
         let certificates = certificates.collect::<Result<Vec<_>, _>>()?;
         let keys: Vec<_> = cas.iter().map(|ca| ca.key).collect();
-        let members = Members::new(
-            &keys,
-            "it does not use -tls managed with a secret of this host",
-        );
+        let members = Members::new(&keys, FOREIGN_SERVER);
         connector.use_managed(certificates[0].clone(), members.clone())?;
         Ok(Arc::new(Self {
             secrets,

@@ -1,10 +1,11 @@
-//! Parses `coreos.hooks-from`, which lists the key prefixes from which this host loads hook definitions.
+//! Parses `coreos.hooks-from` and `coreos.site`, which say from which keys this host loads hook definitions.
 
 use serde_json::json;
 
 use crate::agent::hook::parse_opt_in;
 use crate::cloud_config::node::{Entry, Node, Value};
 use crate::cloud_config::report::{Position, Report};
+use crate::fleet::site::layout::is_valid_name;
 
 /// The `coreos.hooks-from` setting, which lets a host run hooks that are stored in keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,8 +16,8 @@ pub(in crate::cloud_config) enum HooksFrom {
     Absent,
     /// The section, at the given position, lists no prefixes.
     Empty(Position),
-    /// The section lists prefixes. Holds the content of the `hooks-from` file, which tells
-    /// `etcd-hooks.service` to load hooks from those prefixes.
+    /// The document has prefixes or a site. Holds the content of the `hooks-from` file, which tells
+    /// `etcd-hooks.service` to load hooks from there.
     OptIn(String),
 }
 
@@ -41,6 +42,29 @@ pub(super) fn parse(entry: &Entry<'_>, report: &mut Report) -> HooksFrom {
         report.error(entry.position, format!("coreos.hooks-from: {reason}"));
     }
     HooksFrom::OptIn(text)
+}
+
+/// Parses the name in `coreos.site`.
+pub(super) fn parse_site(entry: &Entry<'_>, report: &mut Report) -> Option<String> {
+    match entry.value.scalar() {
+        Some(name) if is_valid_name(name) => Some(name.to_owned()),
+        Some(_) | None => report.reject(
+            entry.position,
+            "coreos.site must be the `name` of one site, such as production",
+        ),
+    }
+}
+
+impl HooksFrom {
+    /// Also opts in to a site.
+    pub(super) fn add_site(&mut self, name: &str) {
+        let line = format!("site: {}\n", json!(name));
+        if let Self::OptIn(text) = self {
+            text.push_str(&line);
+        } else {
+            *self = Self::OptIn(line);
+        }
+    }
 }
 
 /// Returns the `api` and `prefixes` settings of `coreos.hooks-from`, or `None` if the section is
@@ -70,6 +94,52 @@ pub(super) fn report_misplaced(root: &Node, report: &mut Report) {
                 entry.position,
                 "hooks-from belongs directly below coreos; correct its indentation",
             );
+        }
+
+        // Only warn of `site`, because documents that use this common word for something else must keep working.
+        if entry.name == "site" && etcd.is_some() {
+            report.warning(
+                entry.position,
+                "site has an effect only directly below coreos; correct its indentation",
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cloud_config::document::{self, Sections};
+    use crate::cloud_config::read::read;
+
+    fn parse_coreos(settings: &str, report: &mut Report) -> HooksFrom {
+        let root = read(&format!("coreos: {{{settings}}}"), report).expect("the text is YAML");
+        document::parse(&root, &Sections::default(), report).hooks_from
+    }
+
+    #[test]
+    fn a_site_and_prefixes_share_one_file() {
+        let alone = "site: \"shop\"\n";
+        let both = "api: \"v2\"\nprefixes: [\"/hooks/a\"]\nsite: \"shop\"\n";
+
+        for (settings, text) in [
+            ("site: shop", alone),
+            ("site: shop, hooks-from: []", alone),
+            ("site: shop, hooks-from: [/hooks/a]", both),
+            ("hooks-from: [/hooks/a], site: shop", both),
+        ] {
+            let parsed = parse_coreos(settings, &mut Report::default());
+            assert_eq!(parsed, HooksFrom::OptIn(text.to_owned()));
+            assert!(parse_opt_in(text).is_ok());
+        }
+    }
+
+    #[test]
+    fn an_invalid_site_rejects_the_document() {
+        for settings in ["site: [shop]", "site: staging.yaml", "sites: shop"] {
+            let mut report = Report::default();
+            parse_coreos(settings, &mut report);
+            assert!(report.has_errors(), "{settings}");
         }
     }
 }

@@ -76,6 +76,8 @@ pub struct Document {
     pub hooks: Option<Vec<Hook>>,
     /// The `coreos.hooks-from` section, which lets the host run hooks that are stored in the cluster.
     pub(super) hooks_from: HooksFrom,
+    /// The name in `coreos.site`, held here until parsing adds it to `hooks_from`.
+    pub(super) site: Option<String>,
     /// The items of `coreos.announce`; `None` if `--sections` excludes that section.
     pub(super) announcements: Option<Vec<Announcement>>,
 }
@@ -109,6 +111,7 @@ const COREOS: &[&str] = &[
     "fleet",
     "hooks_from",
     "locksmith",
+    "site",
     "units",
 ];
 
@@ -159,7 +162,14 @@ impl Sections {
             if !known {
                 return Err(UnknownSection { name });
             }
-            chosen.push(name);
+
+            // Select these two sections together, because they share one file on the host.
+            let opt_in = ["coreos.hooks_from", "coreos.site"];
+            if opt_in.contains(&name.as_str()) {
+                chosen.extend(opt_in.map(String::from));
+            } else {
+                chosen.push(name);
+            }
         }
         Ok(Self(Some(chosen)))
     }
@@ -221,6 +231,9 @@ pub fn parse(node: &Node, sections: &Sections, report: &mut Report) -> Document 
         }
     }
 
+    if let Some(site) = document.site.take() {
+        document.hooks_from.add_site(&site);
+    }
     document.use_etcd2(report);
     credentials::check(&document, report);
     if sections.has_coreos("etcd") {
@@ -294,6 +307,7 @@ impl Document {
                 self.hooks.get_or_insert_default().extend(hooks);
             }
             "hooks_from" => self.hooks_from = hooks_from::parse(entry, report),
+            "site" => self.site = hooks_from::parse_site(entry, report),
             "announce" => {
                 let items = entry.value.items("coreos.announce", report);
                 let items = items

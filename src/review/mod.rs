@@ -42,6 +42,7 @@ use crate::watched::tree::Tree;
 pub(crate) use definitions::HookChange;
 pub(crate) use finding::{Finding, Severity, join_names};
 pub(crate) use secrets::{find_exposed, find_exposed_in_group};
+pub(crate) use values::find_ciphertext;
 
 /// The time after which no further rendering is started.
 const RENDERING_MAX: Duration = Duration::from_secs(30);

@@ -165,7 +165,7 @@ fn describe_damage(hook: &CheckedHook, key: &str) -> Finding {
 }
 
 /// Returns the first line of `value` that has ciphertext, and the tool that has encrypted it.
-fn find_ciphertext(value: &[u8]) -> Option<(usize, &'static str)> {
+pub(crate) fn find_ciphertext(value: &[u8]) -> Option<(usize, &'static str)> {
     for (index, line) in str::from_utf8(value).ok()?.lines().enumerate() {
         if line.trim_start().starts_with('#') {
             continue;

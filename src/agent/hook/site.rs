@@ -3,5 +3,6 @@
 pub(crate) use super::reconcile::predict_steps;
 pub(crate) use super::reconcile::rendering::site::to_site_input;
 pub(crate) use super::reconcile::to_backend;
+pub(crate) use super::reconcile::{Content, Rendered};
 pub(crate) use super::schema::file::KeySource;
-pub(crate) use super::schema::site::is_announcer_path;
+pub(crate) use super::schema::site::{SiteSettings, is_announcer_path};

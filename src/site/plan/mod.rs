@@ -1,0 +1,32 @@
+//! Predicts what applying a site does on each host.
+//!
+//! The plan has no model of its own. It parses and renders the stored and the new hooks with the code
+//! that hosts use, and compares the results.
+//!
+//! - `planner` compares the two versions of each service, and `model` has its result.
+//! - `binding` matches the site's targets with the cluster's hosts.
+//! - `secrets` merges the supplied secrets with the stored ones.
+//! - `version` parses a site's keys, and `rendering` renders a service for one host.
+//! - `effect` compares two renderings.
+//! - `order` finds the waits, and the balancers that follow.
+//! - `offline` renders without a cluster.
+
+mod binding;
+mod effect;
+mod model;
+mod offline;
+mod order;
+mod planner;
+mod rendering;
+mod secrets;
+mod version;
+
+#[cfg(test)]
+mod tests;
+
+pub(crate) use binding::list_missing;
+pub(crate) use model::{
+    Action, CommandKind, FileChange, Plan, PlanInput, PlannedCommand, RightsChange, ServiceChange,
+};
+pub(crate) use offline::render_site;
+pub(crate) use planner::plan;

@@ -1,0 +1,134 @@
+//! Checks a site and renders one host's files, without a cluster.
+
+use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
+use super::secrets;
+use super::version::{Fault, STAND_IN_ADDRESS, SiteVersion, to_host_name};
+use crate::agent::hook::OfflineHost;
+use crate::agent::hook::site::{Rendered, is_announcer_path};
+use crate::fleet::site::{SiteStatus, StoredSite};
+use crate::site::{Compiled, Diagnostic};
+use crate::template::host::HostFacts;
+use crate::template::sandbox::Batch;
+use crate::template::site::Layer;
+
+/// Renders every service for each of its targets. Returns the paths of `selected`, and the warnings.
+///
+/// # Errors
+///
+/// A secret is unusable, or a template fails for a target.
+pub(crate) fn render_site(
+    compiled: &Compiled,
+    supplied: &Layer,
+    selected: &OfflineHost,
+) -> Result<(Vec<Rendered>, Vec<Diagnostic>), Vec<Diagnostic>> {
+    let merged = secrets::merge(compiled, &StoredSite::default(), supplied);
+    let mut keys = compiled.keys.clone();
+    keys.extend(merged.keys);
+    let site = SiteVersion::parse(&keys, &compiled.assignments, &SiteStatus::default());
+
+    let mut findings = compiled.warnings.clone();
+    findings.extend(secrets::check(compiled, supplied));
+    findings.extend(site.faults.iter().map(|fault| fault.locate(compiled)));
+    findings.extend(merged.missing.into_iter().map(|missing| Diagnostic {
+        is_error: false,
+        message: format!("{}, or it stays a placeholder", missing.message),
+        ..missing
+    }));
+
+    let mut paths = Vec::new();
+    if site.faults.is_empty() {
+        paths = render_services(compiled, &site, selected, &mut findings)
+            .map_err(|fault| vec![fault.locate(compiled)])?;
+    }
+    if findings.iter().any(|finding| finding.is_error) {
+        return Err(findings);
+    }
+
+    paths.sort_by(|left, right| left.dest.cmp(&right.dest));
+    Ok((paths, findings))
+}
+
+fn render_services(
+    compiled: &Compiled,
+    site: &SiteVersion,
+    selected: &OfflineHost,
+    findings: &mut Vec<Diagnostic>,
+) -> Result<Vec<Rendered>, Fault> {
+    let batch = Batch::default();
+    let mut errors = HostFaults::default();
+    let mut warnings = HostFaults::default();
+    let mut doubts = HostFaults::default();
+    let mut paths = Vec::new();
+
+    for service in site.services.values() {
+        let backends = Backends::from_iter(service.list_followed().into_iter().map(|name| {
+            let stand_ins =
+                site.list_backends(name, &StoredSite::default(), &SiteStatus::default());
+            (name.clone(), stand_ins)
+        }));
+        let renderer = Renderer::new(service, &backends, &batch)?;
+
+        for target in service.targets.keys() {
+            let address = selected.address.as_deref().unwrap_or(STAND_IN_ADDRESS);
+            let host = HostFacts {
+                name: Some(to_host_name(target)),
+                address: Some(address.to_owned()),
+                failure: String::new(),
+            };
+            let rendering = match renderer.render(target, host) {
+                Ok(rendering) => rendering,
+                Err(faults) => {
+                    errors.add(target, &faults);
+                    continue;
+                }
+            };
+
+            warnings.add(target, &rendering.warnings);
+            if selected.name.as_ref() != Some(target) {
+                doubts.add(target, &rendering.doubts);
+                continue;
+            }
+
+            // A file that was asked for cannot be written, whatever has caused its failure.
+            errors.add(target, &rendering.doubts);
+            let written = list_written(rendering);
+            if let Some(message) = describe_stand_ins(&backends, &written, selected) {
+                warnings.add(target, &[Fault::new(&service.hook_key(), message)]);
+            }
+            paths.extend(written);
+        }
+    }
+
+    findings.extend(warnings.to_warnings(compiled, ""));
+    findings.extend(doubts.to_warnings(compiled, "this fails with placeholders for its secrets: "));
+    findings.extend(errors.to_errors(compiled));
+    Ok(paths)
+}
+
+/// Returns the paths with the modes that they get on a new host.
+fn list_written(rendering: HostRendering<'_>) -> Vec<Rendered> {
+    let paths = rendering.paths.into_values().map(|path| Rendered {
+        mode: path.rendered.mode.or(path.default_mode),
+        ..path.rendered
+    });
+    paths.collect()
+}
+
+fn describe_stand_ins(
+    backends: &Backends,
+    written: &[Rendered],
+    host: &OfflineHost,
+) -> Option<&'static str> {
+    let has_stand_in = |path: &Rendered| {
+        let text = String::from_utf8_lossy(path.content.as_bytes());
+        text.contains(STAND_IN_ADDRESS) && !is_announcer_path(&path.dest)
+    };
+
+    if !backends.is_empty() {
+        Some("backends() gives placeholders, because only the cluster knows the instances")
+    } else if host.address.is_none() && written.iter().any(has_stand_in) {
+        Some("host.address is a placeholder; set it with --address")
+    } else {
+        None
+    }
+}

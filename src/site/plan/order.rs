@@ -1,0 +1,196 @@
+//! Finds what a change has to wait for, and which balancers follow it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::model::{Action, PlanInput, ServiceChange};
+use super::version::{Fault, ServiceVersion, SiteVersion};
+use crate::agent::hook::site::is_announcer_path;
+use crate::fleet::site::layout;
+use crate::review::join_names;
+
+/// The two versions of a site, and the changes between them.
+pub(super) struct Transition<'a> {
+    pub(super) input: &'a PlanInput<'a>,
+    pub(super) old: &'a SiteVersion,
+    pub(super) new: &'a SiteVersion,
+    pub(super) changes: &'a [ServiceChange],
+}
+
+/// A new service that needs the port of a service that leaves the same host.
+struct PortWait<'a> {
+    host: &'a str,
+    port: u16,
+    arriving: &'a str,
+    leaving: &'a str,
+}
+
+impl<'a> Transition<'a> {
+    /// Lists the balancers whose instances come or go, each with its hosts.
+    pub(super) fn list_follows(&self) -> Vec<(String, Vec<String>)> {
+        let disruptive = self.changes.iter().filter(|change| {
+            let effect = &change.effect;
+            let changes_announcer = effect
+                .files
+                .iter()
+                .any(|file| is_announcer_path(&file.path));
+            changes_announcer || effect.has_restart() || effect.unknown.is_some()
+        });
+        let disrupted = BTreeSet::from_iter(disruptive.map(|change| &change.service));
+
+        let mut follows: BTreeMap<&String, BTreeSet<String>> = BTreeMap::new();
+        for (name, service) in self.old.services.iter().chain(&self.new.services) {
+            if !service.hosts.is_empty() && !service.list_followed().is_disjoint(&disrupted) {
+                follows
+                    .entry(name)
+                    .or_default()
+                    .extend(service.hosts.keys().cloned());
+            }
+        }
+
+        let follows = follows.into_iter();
+        follows
+            .map(|(name, hosts)| (name.clone(), Vec::from_iter(hosts)))
+            .collect()
+    }
+
+    pub(super) fn list_waits(&self) -> Vec<String> {
+        let mut waits = Vec::new();
+
+        for name in BTreeSet::from_iter(self.changes.iter().flat_map(|change| &change.hosts)) {
+            let host = self.input.status.hosts.get(name);
+            if host.is_none_or(|host| host.is_silent) {
+                waits.push(format!("{name} is silent, and catches up when it is back"));
+            } else if host.is_some_and(|host| host.is_drained) {
+                waits.push(format!("{name} is drained, so apply does not wait for it"));
+            }
+        }
+
+        for service in self.new.services.values() {
+            self.add_waits_of(service, &mut waits);
+        }
+        for PortWait {
+            host,
+            port,
+            arriving,
+            leaving,
+        } in self.list_port_waits()
+        {
+            waits.push(format!(
+                "{arriving} on {host} waits until {leaving} has released port {port}"
+            ));
+        }
+        waits
+    }
+
+    /// Finds services that would wait for each other forever. A service leaves a host only after it
+    /// has started on its new hosts, where it may need the port of another leaving service.
+    pub(super) fn find_deadlock(&self) -> Option<Fault> {
+        let mut waits = self.list_port_waits();
+        loop {
+            let count = waits.len();
+            let blocked = BTreeSet::from_iter(waits.iter().map(|wait| wait.arriving));
+            waits.retain(|wait| blocked.contains(wait.leaving));
+            if waits.len() == count {
+                break;
+            }
+        }
+
+        let PortWait {
+            host,
+            port,
+            arriving,
+            leaving,
+        } = waits.first()?;
+        let message = format!(
+            "{arriving} needs port {port} on {host}, but {leaving} cannot leave that host, because it waits \
+             for a port too; move the services in two applies"
+        );
+        let key = layout::hook_key(&self.input.compiled.header.name, arriving);
+        Some(Fault::new(&key, &message))
+    }
+
+    fn add_waits_of(&self, service: &ServiceVersion, waits: &mut Vec<String>) {
+        let name = &service.name;
+        let changes = Vec::from_iter(self.changes.iter().filter(|change| change.service == *name));
+        if changes.is_empty() {
+            return;
+        }
+
+        for followed in service.list_followed() {
+            let old = self.old.services.get(name);
+            let is_new = old.is_none_or(|old| !old.list_followed().contains(followed));
+            let backend = self.new.services.get(followed);
+            if is_new
+                && backend
+                    .is_some_and(|backend| backend.list_instances(self.input.stored).is_empty())
+            {
+                waits.push(format!("{name} waits for the first instance of {followed}; its diff shows the expected ones"));
+            }
+        }
+
+        let gaining = self.list_hosts(name, Action::Add);
+        let losing = self.list_hosts(name, Action::Remove);
+        if !gaining.is_empty() && !losing.is_empty() {
+            waits.push(format!(
+                "{name} leaves {} once it is healthy on {}",
+                join_names(losing),
+                join_names(gaining)
+            ));
+            return;
+        }
+
+        if let [only] = service.list_instances(self.input.stored).as_slice() {
+            let host = &only.name;
+            let restarts = changes
+                .iter()
+                .any(|change| change.hosts.contains(host) && change.effect.has_restart());
+            if losing.contains(&host.as_str()) || (restarts && service.hosts.len() > 1) {
+                waits.push(format!(
+                    "{host} has the last healthy instance of {name}, and waits for another one"
+                ));
+            }
+        }
+    }
+
+    fn list_hosts(&self, service: &str, action: Action) -> Vec<&'a str> {
+        let changes = self.changes.iter();
+        let selected =
+            changes.filter(|change| change.service == service && change.effect.action == action);
+        selected
+            .flat_map(|change| &change.hosts)
+            .map(String::as_str)
+            .collect()
+    }
+
+    fn list_port_waits(&self) -> Vec<PortWait<'a>> {
+        let mut released = BTreeMap::new();
+        for (name, service) in &self.old.services {
+            for host in self.list_hosts(name, Action::Remove) {
+                if let Some(settings) = service.find_settings(&service.hosts[host])
+                    && let Some(port) = settings.port
+                {
+                    released.insert((host, port), (name, &settings.unit));
+                }
+            }
+        }
+
+        let mut waits = Vec::new();
+        for (name, service) in &self.new.services {
+            for host in self.list_hosts(name, Action::Add) {
+                if let Some(settings) = service.find_settings(&service.hosts[host])
+                    && let Some(port) = settings.port
+                    && let Some(&(leaving, unit)) = released.get(&(host, port))
+                    && *unit != settings.unit
+                {
+                    waits.push(PortWait {
+                        host,
+                        port,
+                        arriving: name,
+                        leaving,
+                    });
+                }
+            }
+        }
+        waits
+    }
+}

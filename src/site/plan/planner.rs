@@ -1,0 +1,367 @@
+//! Compares the stored version of each service with the new one, host by host.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::effect::{Comparer, retire};
+use super::model::{Action, Effect, Plan, PlanInput, ServiceChange};
+use super::order::Transition;
+use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
+use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
+use super::{binding, secrets};
+use crate::api::Api;
+use crate::fleet::history::WantedKeys;
+use crate::fleet::site::{Assignments, layout};
+use crate::review::join_names;
+use crate::site::Diagnostic;
+use crate::template::host::HostFacts;
+use crate::template::sandbox::Batch;
+
+const SILENT: &str = "the host is silent";
+const BEHIND: &str = "the host has not applied the stored version";
+const BROKEN: &str = "the stored version cannot be rendered";
+
+const ADOPTED_MODE: &str =
+    "a host that already has an equal file with a secret keeps its mode; set `mode` to enforce one";
+
+struct Planner<'a> {
+    input: &'a PlanInput<'a>,
+    old: &'a SiteVersion,
+    new: &'a SiteVersion,
+    batch: &'a Batch,
+    errors: HostFaults,
+    warnings: HostFaults,
+    doubts: HostFaults,
+    plan: Plan,
+}
+
+/// The hosts of one service, grouped by their effects.
+type Effects = BTreeMap<Effect, Vec<String>>;
+
+/// Returns the effects of applying a site, and the keys to write.
+///
+/// # Errors
+///
+/// A host has not joined, a secret is unusable, a template fails on a host, or moves block each other.
+pub(crate) fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diagnostic>> {
+    let compiled = input.compiled;
+    let stored = binding::read_stored(input);
+    let bound = binding::bind(input, &stored);
+    let merged = secrets::merge(compiled, input.stored, input.secrets);
+    let mut keys = compiled.keys.clone();
+    keys.extend(merged.keys);
+
+    let old = SiteVersion::parse(&input.stored.keys, &stored, input.status);
+    let new = SiteVersion::parse(&keys, &bound, input.status);
+    let mut findings = compiled.warnings.clone();
+    findings.extend(secrets::check(compiled, input.secrets));
+    findings.extend(new.faults.iter().map(|fault| fault.locate(compiled)));
+    if findings.iter().any(|finding| finding.is_error) {
+        return Err(findings);
+    }
+
+    let mut plan = compare_services(input, &old, &new, &mut findings);
+    let transition = Transition {
+        input,
+        old: &old,
+        new: &new,
+        changes: &plan.changes,
+    };
+    findings.extend(
+        transition
+            .find_deadlock()
+            .map(|fault| fault.locate(compiled)),
+    );
+    findings.extend(binding::check_hosts(input, &bound));
+    if findings.iter().any(|finding| finding.is_error) {
+        return Err(findings);
+    }
+
+    plan.follows = transition.list_follows();
+    plan.waits = transition.list_waits();
+    plan.rights = binding::compare_rights(&stored, &bound);
+    plan.warnings = findings;
+    plan.missing_secrets = merged.missing;
+    plan.notes.extend(describe_hosts(input, &stored, &bound));
+    plan.hosts = old.hosts.keys().chain(new.hosts.keys()).cloned().collect();
+    Ok((plan, to_wanted(input, keys, &bound)))
+}
+
+fn compare_services(
+    input: &PlanInput<'_>,
+    old: &SiteVersion,
+    new: &SiteVersion,
+    findings: &mut Vec<Diagnostic>,
+) -> Plan {
+    let compiled = input.compiled;
+    let batch = Batch::default();
+    let mut planner = Planner {
+        input,
+        old,
+        new,
+        batch: &batch,
+        errors: HostFaults::default(),
+        warnings: HostFaults::default(),
+        doubts: HostFaults::default(),
+        plan: Plan::default(),
+    };
+
+    for name in BTreeSet::from_iter(old.services.keys().chain(new.services.keys())) {
+        if let Err(fault) = planner.add_service(name) {
+            findings.push(fault.locate(compiled));
+        }
+    }
+
+    findings.extend(planner.warnings.to_warnings(compiled, ""));
+    findings.extend(planner.errors.to_errors(compiled));
+    for Diagnostic {
+        file,
+        line,
+        message,
+        ..
+    } in planner.doubts.to_errors(compiled)
+    {
+        let note = format!("{file}:{line} fails with placeholders for its secrets: {message}");
+        planner.plan.notes.push(note);
+    }
+    planner.plan
+}
+
+impl Planner<'_> {
+    fn add_service(&mut self, name: &str) -> Result<(), Fault> {
+        let absent = ServiceVersion::default();
+        let old = self.old.services.get(name).unwrap_or(&absent);
+        let new = self.new.services.get(name).unwrap_or(&absent);
+        if old.keys == new.keys && old.hosts == new.hosts {
+            self.note_lagging(new);
+            return Ok(());
+        }
+
+        let mut effects = Effects::new();
+        if !new.keys.is_empty() {
+            effects = self.compare_hosts(old, new)?;
+        }
+        for (host, target) in &old.hosts {
+            if !new.hosts.contains_key(host) {
+                let mut effect = retire(old.find_hook(target));
+                effect.unknown = self.find_doubt(name, host, Action::Remove);
+                effects.entry(effect).or_default().push(host.clone());
+            }
+        }
+
+        if effects.is_empty() {
+            self.plan.stored_only.push(name.to_owned());
+        }
+        let mut changes =
+            Vec::from_iter(effects.into_iter().map(|(effect, hosts)| ServiceChange {
+                service: name.to_owned(),
+                hosts,
+                effect,
+            }));
+        changes.sort_by(|left, right| left.hosts.cmp(&right.hosts));
+        self.plan.changes.extend(changes);
+        Ok(())
+    }
+
+    /// Returns the effects on the hosts that run the new version.
+    fn compare_hosts(
+        &mut self,
+        old: &ServiceVersion,
+        new: &ServiceVersion,
+    ) -> Result<Effects, Fault> {
+        let backends = self.list_backends(old, new);
+        let old_renderer = Renderer::new(old, &backends, self.batch).ok();
+        let renderer = Renderer::new(new, &backends, self.batch)?;
+        let mut comparer = Comparer::default();
+        let mut effects = Effects::new();
+
+        for (host, target) in &new.hosts {
+            let Some(after) = self.render(&renderer, host, target) else {
+                continue;
+            };
+            let old_target = old.hosts.get(host);
+            let before = old_renderer
+                .as_ref()
+                .zip(old_target)
+                .and_then(|(renderer, target)| renderer.render(target, self.to_facts(host)).ok());
+
+            let mut effect = comparer.compare(before.as_ref(), &after);
+            effect.unknown = self.find_doubt(&new.name, host, effect.action);
+            if old_target.is_some() && before.is_none() {
+                effect.action = Action::Change;
+                effect.unknown = Some(BROKEN);
+            }
+
+            self.note_adoption(&new.name, host, &effect, &after);
+            if !effect.is_empty() {
+                effects.entry(effect).or_default().push(host.clone());
+            }
+        }
+
+        // Check the targets without a host too, because a host can join without another apply.
+        let occupied = BTreeSet::from_iter(new.hosts.values());
+        for target in new
+            .targets
+            .keys()
+            .filter(|target| !occupied.contains(target))
+        {
+            self.render(&renderer, &to_host_name(target), target);
+        }
+        Ok(effects)
+    }
+
+    /// Renders the new version for a host, and records its problems.
+    fn render<'r>(
+        &mut self,
+        renderer: &Renderer<'r>,
+        host: &str,
+        target: &str,
+    ) -> Option<HostRendering<'r>> {
+        match renderer.render(target, self.to_facts(host)) {
+            Ok(rendering) => {
+                self.warnings.add(target, &rendering.warnings);
+                self.doubts.add(target, &rendering.doubts);
+                Some(rendering)
+            }
+            Err(faults) => {
+                self.errors.add(target, &faults);
+                None
+            }
+        }
+    }
+
+    /// Returns the instances with which both versions are rendered, so that a diff shows only the edit.
+    fn list_backends(&self, old: &ServiceVersion, new: &ServiceVersion) -> Backends {
+        let mut backends = Backends::new();
+        for (site, service) in [(self.old, old), (self.new, new)] {
+            for name in service.list_followed() {
+                backends.insert(
+                    name.clone(),
+                    site.list_backends(name, self.input.stored, self.input.status),
+                );
+            }
+        }
+        backends
+    }
+
+    fn to_facts(&self, name: &str) -> HostFacts {
+        let host = self.input.status.hosts.get(name);
+        let address = host.and_then(|host| host.address.as_deref());
+        HostFacts {
+            name: Some(name.to_owned()),
+            address: Some(address.unwrap_or(STAND_IN_ADDRESS).to_owned()),
+            failure: String::new(),
+        }
+    }
+
+    /// Returns why the stored version of a service may not describe a host.
+    fn find_doubt(&self, service: &str, host: &str, action: Action) -> Option<&'static str> {
+        match self.input.status.hosts.get(host) {
+            None => Some(SILENT),
+            Some(host) if host.is_silent => Some(SILENT),
+            Some(host) if action != Action::Add && !host.in_force.contains(service) => Some(BEHIND),
+            Some(_) => None,
+        }
+    }
+
+    fn note_lagging(&mut self, service: &ServiceVersion) {
+        let name = &service.name;
+        let mut hosts = Vec::from_iter(service.hosts.keys().map(String::as_str));
+        hosts.retain(|host| self.find_doubt(name, host, Action::Change).is_some());
+
+        if !hosts.is_empty() {
+            self.add_note(format!(
+                "{name} is not confirmed on {}; see etcdctl rollout status",
+                join_names(hosts)
+            ));
+        }
+    }
+
+    fn note_adoption(
+        &mut self,
+        service: &str,
+        host: &str,
+        effect: &Effect,
+        after: &HostRendering<'_>,
+    ) {
+        let host = self.input.status.hosts.get(host);
+        if effect.action == Action::Add
+            && host.is_some_and(|host| host.other_hooks.contains(service))
+        {
+            self.add_note(format!(
+                "the service {service} replaces the hook of that name; delete the hook afterwards"
+            ));
+        }
+
+        let added = effect
+            .files
+            .iter()
+            .filter(|file| file.action == Action::Add);
+        let mut paths = added.filter_map(|file| after.paths.get(&file.path));
+        if paths.any(|path| path.has_secret && path.rendered.mode.is_none()) {
+            self.add_note(ADOPTED_MODE.to_owned());
+        }
+    }
+
+    fn add_note(&mut self, note: String) {
+        if !self.plan.notes.contains(&note) {
+            self.plan.notes.push(note);
+        }
+    }
+}
+
+/// Returns notes about hosts that have not joined and, when the assignments change, about members.
+fn describe_hosts(input: &PlanInput<'_>, stored: &Assignments, bound: &Assignments) -> Vec<String> {
+    let mut notes = Vec::new();
+    let mut new_members = Vec::new();
+
+    for (name, assignment) in &bound.targets {
+        if assignment.member
+            && !stored
+                .targets
+                .get(name)
+                .is_some_and(|earlier| earlier.member)
+        {
+            new_members.push(name.as_str());
+        } else if !assignment.member && assignment.key.is_none() && !binding::is_role(name) {
+            notes.push(format!("{name} has not joined; apply again when it has"));
+        }
+    }
+    if !new_members.is_empty() {
+        notes.push(format!(
+            "whoever may apply this site controls the cluster, because the site includes members: {}",
+            join_names(new_members)
+        ));
+    }
+
+    let mut left_out = Vec::from_iter(input.compiled.header.members.keys().map(String::as_str));
+    left_out.retain(|name| !bound.targets.contains_key(*name));
+    if !left_out.is_empty() && stored != bound {
+        notes.push(format!(
+            "`all` leaves out the members that no group names: {}",
+            join_names(left_out)
+        ));
+    }
+    notes
+}
+
+/// Returns the site's keys. Omits the secrets if the caller may not read them, and so cannot apply.
+fn to_wanted(input: &PlanInput<'_>, mut keys: Keys, bound: &Assignments) -> WantedKeys {
+    let site = &input.compiled.header.name;
+    let assignments = serde_json::json!(bound).to_string();
+    keys.insert(layout::assignments_key(site), assignments.into());
+
+    let mut prefixes = layout::list_prefixes(site);
+    if !input.stored.reads_secrets {
+        let hidden = layout::all_secrets_prefix(site);
+        prefixes.retain(|prefix| *prefix != hidden);
+        keys.retain(|key, _| !key.starts_with(&hidden));
+    }
+
+    WantedKeys {
+        api: Api::V2,
+        prefixes,
+        keys: keys.into_iter().collect(),
+        file: format!("site:{site}"),
+        hook_prefixes: vec![layout::hooks_prefix(site), layout::inventory_prefix(site)],
+    }
+}

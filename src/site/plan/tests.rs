@@ -1,0 +1,250 @@
+//! Plans of a small site, from its sources to the effects on its hosts.
+
+use super::{Action, Plan, PlanInput, plan};
+use crate::fleet::history::WantedKeys;
+use crate::fleet::site::{SiteHost, SiteStatus, StoredSite};
+use crate::site::{Diagnostic, SourceFile, Sources, compile};
+use crate::template::site::{Layer, VarValue};
+
+const SITE: &str = "\
+name: live
+members: {m1: 10.0.0.1}
+groups:
+  web: {hosts: [w1, w2], services: [shop], vars: {version: v1, user: shop}}
+  edge: {hosts: [w3], services: [edge]}
+";
+
+const SHOP: &str = "services/shop/service.yaml";
+const PAGE: &str = "services/shop/files/srv/page.j2";
+
+struct Fleet {
+    sources: Sources,
+    stored: StoredSite,
+    status: SiteStatus,
+    secrets: Layer,
+}
+
+impl Fleet {
+    /// Returns a fleet in which the site is in force.
+    fn new() -> Self {
+        let mut fleet = Self {
+            sources: Sources {
+                site_file: "site.yaml".to_owned(),
+                files: Default::default(),
+            },
+            stored: StoredSite {
+                reads_secrets: true,
+                ..StoredSite::default()
+            },
+            status: SiteStatus::default(),
+            secrets: Layer::new(),
+        };
+        for name in ["w1", "w2", "w3"] {
+            *fleet.host(name) = SiteHost {
+                key: Some(format!("key of {name}")),
+                has_opted_in: true,
+                in_force: ["edge", "shop"].map(String::from).into(),
+                ..SiteHost::default()
+            };
+        }
+
+        fleet.write("site.yaml", SITE);
+        fleet.write(SHOP, "restart: shop\nport: 80\nsecrets: [password]\n");
+        fleet.write(PAGE, "shop {{ version }}\n");
+        fleet.write(
+            "services/shop/files/etc/login.j2",
+            "{{ user }}:{{ password }}\n",
+        );
+        fleet.write("services/edge/service.yaml", "reload: nginx\nport: 80\n");
+        fleet.write(
+            "services/edge/files/etc/list.j2",
+            "{{ backends('shop') | length }}\n",
+        );
+        fleet.supply("hunter2");
+
+        let (_, wanted) = fleet.try_plan().expect("a valid site");
+        fleet.stored.keys = wanted.keys.into_iter().collect();
+        fleet.secrets.clear();
+        fleet
+    }
+
+    fn host(&mut self, name: &str) -> &mut SiteHost {
+        self.status.hosts.entry(name.to_owned()).or_default()
+    }
+
+    fn write(&mut self, path: &str, text: &str) {
+        let file = SourceFile {
+            bytes: text.into(),
+            is_executable: false,
+        };
+        self.sources.files.insert(path.to_owned(), file);
+    }
+
+    fn edit_site(&mut self, old: &str, new: &str) {
+        self.write("site.yaml", &SITE.replace(old, new));
+    }
+
+    fn supply(&mut self, password: &str) {
+        self.secrets
+            .insert("password".to_owned(), VarValue::Text(password.to_owned()));
+    }
+
+    fn try_plan(&self) -> Result<(Plan, WantedKeys), Vec<Diagnostic>> {
+        plan(&PlanInput {
+            compiled: &compile(&self.sources)?,
+            stored: &self.stored,
+            status: &self.status,
+            secrets: &self.secrets,
+            allowed_missing: &[],
+        })
+    }
+
+    fn plan(&self) -> Plan {
+        self.try_plan().expect("a valid site").0
+    }
+
+    fn find_error(&self) -> String {
+        let findings = self.try_plan().expect_err("an invalid site");
+        let error = findings.iter().find(|finding| finding.is_error);
+        error.expect("an error").to_string()
+    }
+
+    /// Returns a line for each change, in which `?` follows whatever is unknown.
+    fn summarize(&self) -> Vec<String> {
+        let mark = |unknown: Option<&str>| if unknown.is_some() { "?" } else { "" };
+        let mut lines = Vec::new();
+
+        for change in self.plan().changes {
+            let effect = change.effect;
+            let mut line = format!("{}{}:", change.hosts.join(","), mark(effect.unknown));
+            for file in effect.files {
+                line += &format!(" {}{}", file.path.display(), mark(file.unknown));
+            }
+            for command in effect.commands {
+                line += &format!(" {}{}", command.kind.name(), mark(command.unknown));
+            }
+            lines.push(line);
+        }
+        lines
+    }
+}
+
+#[test]
+fn a_second_plan_keeps_the_secrets_and_the_binding_of_an_absent_host() {
+    let mut fleet = Fleet::new();
+    fleet.status.hosts.remove("w2");
+    let (plan, wanted) = fleet.try_plan().expect("a valid site");
+
+    assert!(plan.has_effects_of(&Plan::default()), "{plan:?}");
+    assert_eq!(wanted.keys, Vec::from_iter(fleet.stored.keys));
+}
+
+#[test]
+fn hosts_with_equal_changes_share_an_entry_unless_one_is_behind() {
+    let mut fleet = Fleet::new();
+    fleet.edit_site("v1", "v2");
+    let plan = fleet.plan();
+
+    assert_eq!(fleet.summarize(), ["w1,w2: /srv/page restart"]);
+    assert_eq!(
+        plan.changes[0].effect.files[0].diff.as_deref(),
+        Some("-shop v1\n+shop v2\n")
+    );
+    assert_eq!(plan.follows, [("edge".to_owned(), vec!["w3".to_owned()])]);
+
+    fleet.host("w2").in_force.clear();
+    assert_eq!(
+        fleet.summarize(),
+        ["w1: /srv/page restart", "w2?: /srv/page restart"]
+    );
+}
+
+#[test]
+fn a_comment_changes_no_host_and_a_new_file_may_be_adopted() {
+    let mut fleet = Fleet::new();
+    fleet.write(PAGE, "{# The front page. #}shop {{ version }}\n");
+    assert_eq!(fleet.plan().stored_only, ["shop"]);
+
+    fleet.write("services/shop/files/etc/new", "text\n");
+    assert_eq!(fleet.summarize(), ["w1,w2: /etc/new restart?"]);
+}
+
+#[test]
+fn a_plan_never_contains_a_secret() {
+    let mut fleet = Fleet::new();
+    fleet.supply("hunter3");
+    assert_eq!(fleet.summarize(), ["w1,w2: /etc/login restart"]);
+
+    fleet.edit_site("user: shop", "user: admin");
+    let text = format!("{:?}", fleet.plan());
+    assert!(
+        text.contains("+admin:<secret password>") && !text.contains("hunter"),
+        "{text}"
+    );
+}
+
+#[test]
+fn an_unreadable_secret_obscures_only_a_file_whose_inputs_change() {
+    let mut fleet = Fleet::new();
+    fleet.stored.reads_secrets = false;
+    fleet
+        .stored
+        .keys
+        .retain(|key, _| !key.contains("/secrets/"));
+
+    fleet.edit_site("v1", "v2");
+    assert_eq!(fleet.summarize(), ["w1,w2: /srv/page restart"]);
+    assert!(fleet.plan().missing_secrets.is_empty());
+
+    fleet.edit_site("user: shop", "user: admin");
+    assert_eq!(fleet.summarize(), ["w1,w2: /etc/login? restart?"]);
+}
+
+#[test]
+fn a_new_key_under_a_known_name_needs_consent() {
+    let mut fleet = Fleet::new();
+    fleet.host("w2").key = Some("another key".to_owned());
+    let plan = fleet.plan();
+
+    assert_eq!(plan.rights.len(), 1);
+    assert!(plan.rights[0].needs_consent);
+    assert_eq!(plan.changes[0].hosts, ["w2"]);
+    assert_eq!(plan.changes[0].effect.action, Action::Add);
+}
+
+#[test]
+fn a_host_of_another_site_is_not_bound() {
+    let mut fleet = Fleet::new();
+    fleet.host("w4").key = Some("key of w4".to_owned());
+    fleet.edit_site("w2", "w4");
+
+    let error = fleet.find_error();
+    assert!(
+        error.starts_with("site.yaml:4: error: the host w4 has not joined"),
+        "{error}"
+    );
+}
+
+#[test]
+fn an_undefined_variable_is_refused_at_its_line() {
+    let mut fleet = Fleet::new();
+    fleet.write(PAGE, "shop\n{{ verison }}\n");
+
+    let error = fleet.find_error();
+    assert!(error.starts_with(&format!("{PAGE}:2: error: ")), "{error}");
+}
+
+#[test]
+fn two_services_cannot_swap_a_port() {
+    let mut fleet = Fleet::new();
+    fleet.write(
+        "site.yaml",
+        &SITE.replace("w1, w2", "w1, w3").replace("[w3]", "[w2]"),
+    );
+
+    let error = fleet.find_error();
+    assert!(
+        error.ends_with("move the services in two applies"),
+        "{error}"
+    );
+}

@@ -56,6 +56,12 @@ pub(crate) struct GlobalOptions {
     pub(crate) credentials: Option<(String, String)>,
     /// The files that `tls` and `credentials` were read from. Set only for commands that reload them while running.
     pub(crate) credential_files: Option<CredentialFiles>,
+    /// Whether a flag, a variable or `--config` names the endpoints, which then override those of a site.
+    pub(crate) has_given_peers: bool,
+    /// Whether a flag, a variable or `--config` names a certificate or a user.
+    pub(crate) has_given_identity: bool,
+    /// The name of the site in which the command runs.
+    pub(crate) site: Option<String>,
 }
 
 /// Returns the flags that every command takes.
@@ -69,6 +75,9 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
     let flags = [
         peers(),
         file("config", "ETCDCTL_CONFIG", "File with endpoints, certificates and user (default: /etc/etcd/client.conf)."),
+        args::option("site", "SITE", "Site whose members and certificate to use (default: the site.yaml in or above the current directory).")
+            .value_parser(clap::value_parser!(PathBuf))
+            .value_hint(ValueHint::AnyPath),
         args::switch(
             "no-sync",
             "Use only the members of --peers; do not fetch the list of members.",
@@ -267,6 +276,9 @@ impl GlobalOptions {
             tls,
             credentials: None,
             credential_files: None,
+            has_given_peers: false,
+            has_given_identity: false,
+            site: None,
         }
     }
 
@@ -306,10 +318,14 @@ impl GlobalOptions {
         let matches = innermost(matches);
         let mut config =
             ClientConfig::from_flags(matches, policy.uses_cluster, mode, is_etcd_command)?;
+        let mut given = config.clone();
         let mut credential_files = None;
         if policy.uses_cluster {
             let flags = config.clone();
             config = config.or_file()?;
+            if config.has_named_file() {
+                given = config.clone();
+            }
             if policy.reloads_credentials {
                 credential_files = Some(CredentialFiles::new(flags, config.clone()));
             }
@@ -372,6 +388,9 @@ impl GlobalOptions {
             tls: config.connector()?,
             credentials: config.credentials(ask)?.filter(is_used),
             credential_files,
+            has_given_peers: !given.has_default_endpoints(),
+            has_given_identity: given.has_identity(),
+            site: None,
         })
     }
 }

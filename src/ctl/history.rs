@@ -1,11 +1,14 @@
 //! `etcdctl history`: lists and shows recorded changes, and sets which prefixes are tracked.
 
+use std::cmp::Reverse;
+
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 use serde_json::json;
 
 use super::mode::Mode;
 use super::rollout::name_suspects;
 use super::session::{self, Session};
+use super::site_names::{abbreviate_commit, name_key, split_commit};
 use super::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
 use super::terminal::table;
 use super::{Exit, GlobalOptions};
@@ -15,10 +18,13 @@ use crate::fleet::history::{
     ChangeRefusal, HistoryEntry, HistoryPage, HistoryQuery, TrackedPrefix,
 };
 use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome};
+use crate::fleet::site::layout;
 use crate::host::stderr;
 
 /// The maximum number of keys listed in one row of the history table.
 const NAMED_MAX: usize = 3;
+
+const LIMIT_DEFAULT: usize = 100;
 
 #[derive(Parser)]
 #[command(
@@ -31,7 +37,7 @@ struct HistoryArgs {
     #[arg(
         value_name = "KEY",
         group = "mode",
-        help = "Only changes of this key and those below it (default: all, and administration)."
+        help = "Only changes of this key and those below it, or of this service of the site (default: all, and administration)."
     )]
     key: Option<String>,
     #[arg(
@@ -132,7 +138,13 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 limit: if args.tracked { Some(0) } else { args.limit },
                 ..HistoryQuery::default()
             };
-            let page = session.client.fetch_history(&query).await?;
+            let site = global.site.as_deref();
+            let page = match site.zip(given) {
+                Some((site, service)) if layout::is_valid_name(service) => {
+                    fetch_of_service(session, site, service, query).await?
+                }
+                Some(_) | None => session.client.fetch_history(&query).await?,
+            };
 
             if args.tracked {
                 let text: String = page
@@ -143,7 +155,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
                 let json = json!({ "tracked": page.tracked });
                 return Ok(session.output.print_result(&text, &json)?);
             }
-            list(session, &page, key)
+            list(session, &page, key, site)
         }
     })
 }
@@ -181,11 +193,58 @@ async fn track(session: &Session, api: Api, prefix: &str, is_tracked: bool) -> R
     Ok(session.output.print_result(&text, &json)?)
 }
 
-fn list(session: &Session, page: &HistoryPage, key: Option<&str>) -> Result<(), Exit> {
+/// Fetches the changes of a site's service, whose keys are below three prefixes.
+async fn fetch_of_service(
+    session: &Session,
+    site: &str,
+    service: &str,
+    mut query: HistoryQuery,
+) -> Result<HistoryPage, HistoryError> {
+    let limit = *query.limit.get_or_insert(LIMIT_DEFAULT);
+    let mut merged = HistoryPage::default();
+
+    for prefix in [
+        layout::service_prefix(site, service),
+        layout::secrets_prefix(site, service),
+        layout::hook_key(site, service),
+    ] {
+        query.key = Some(prefix);
+        let page = session.client.fetch_history(&query).await?;
+        merged.more |= page.more;
+        merged.caller = page.caller;
+        merged.tracked = page.tracked;
+
+        for change in page.changes {
+            if let Some(known) = merged
+                .changes
+                .iter_mut()
+                .find(|known| known.id == change.id)
+            {
+                known.key_count += change.key_count;
+                known.keys.extend(change.keys);
+                known.is_secret |= change.is_secret;
+            } else {
+                merged.changes.push(change);
+            }
+        }
+    }
+
+    merged.changes.sort_by_key(|change| Reverse(change.id));
+    merged.more |= merged.changes.len() > limit;
+    merged.changes.truncate(limit);
+    Ok(merged)
+}
+
+fn list(
+    session: &Session,
+    page: &HistoryPage,
+    key: Option<&str>,
+    site: Option<&str>,
+) -> Result<(), Exit> {
     let rows: Vec<_> = page
         .changes
         .iter()
-        .map(|change| to_row(change, key))
+        .map(|change| to_row(change, key, site))
         .collect();
     let text = if rows.is_empty() {
         format!(
@@ -210,9 +269,12 @@ fn list(session: &Session, page: &HistoryPage, key: Option<&str>) -> Result<(), 
     Ok(())
 }
 
-fn to_row(change: &HistoryEntry, key: Option<&str>) -> [String; 6] {
+fn to_row(change: &HistoryEntry, key: Option<&str>, site: Option<&str>) -> [String; 6] {
     let start = key.map(|key| format!("{}/", key.trim_end_matches('/')));
     let names = change.keys.iter().take(NAMED_MAX).map(|diff| {
+        if let Some(name) = site.and_then(|site| name_key(site, &diff.key.to_text())) {
+            return to_safe(&name);
+        }
         let short = (start.as_ref()).and_then(|start| diff.key.strip_prefix(start.as_bytes()));
         (change.api.unwrap_or_default()).label(&to_safe_line(short.unwrap_or(&diff.key)))
     });
@@ -223,10 +285,15 @@ fn to_row(change: &HistoryEntry, key: Option<&str>) -> [String; 6] {
         count => format!("{names} and {} more", count - NAMED_MAX),
     };
 
-    let first_line = change.message.as_ref().and_then(|text| text.lines().next());
+    let (text, commit) = split_commit(change);
     let is_usual = matches!(change.action.as_str(), "apply" | "write");
     let action = (!is_usual).then(|| format_action(change));
-    let message: Vec<String> = action.into_iter().chain(first_line.map(to_safe)).collect();
+    let parts = [
+        action,
+        commit.map(abbreviate_commit),
+        text.lines().next().map(to_safe),
+    ];
+    let message = Vec::from_iter(parts.into_iter().flatten());
 
     [
         change.id.to_string(),

@@ -36,6 +36,8 @@ mod rollout;
 mod secret_write;
 mod security;
 mod session;
+mod site;
+mod site_names;
 mod terminal;
 mod v3;
 
@@ -118,9 +120,12 @@ const GROUPS: &[Group] = &[
     Group {
         heading: "Configuration",
         verbs: &[
-            verb("render", hook::render::command, hook::render::run, policy::offline),
+            verb("init", site::init::command, site::init::run, policy::offline),
+            verb("site", site::command, site::run, policy::site),
+            verb("plan", site::plan::command, site::plan::run, policy::request),
+            verb("render", site::render::command, site::render::run, policy::offline),
             verb("diff", change::diff::command, change::diff::run, policy::request),
-            verb("apply", change::apply::command, change::apply::run, policy::patient),
+            verb("apply", site::apply::command, site::apply::run, policy::patient),
             verb("undo", change::undo::command, change::undo::run, policy::patient),
             verb("history", history::command, history::run, policy::request),
         ],
@@ -243,6 +248,11 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
         )?);
     };
     if is_etcd {
+        if global::is_given(&matches, "site") {
+            return Err(Exit::usage(
+                "the commands of etcd 3 have no --site; use etcdctl v3",
+            ));
+        }
         return etcd::run(mode, &matches);
     }
 
@@ -259,7 +269,9 @@ fn execute(mode: Mode, arguments: &[OsString]) -> Result<(), Exit> {
     let Some(verb) = verbs().find(|verb| verb.name == name) else {
         return Err(Exit::usage(format!("unknown command {name}")));
     };
-    let global = GlobalOptions::read(mode, (verb.policy)(inner), &matches)?;
+    let policy = (verb.policy)(inner);
+    let global = GlobalOptions::read(mode, policy, &matches)?;
+    let global = site::select::select_cluster(name, policy, global, inner)?;
 
     let has_fallback = api_fallback::VERBS.contains(&name);
     if !has_fallback {
@@ -467,7 +479,7 @@ fn command(mode: Mode) -> Command {
              3  A certificate was not accepted, by this host or by the server.\n  \
              4  The cluster refused the request or did not respond, or a key or value is missing.\n  \
              5  A member is unhealthy, doctor found a problem, a rollout is incomplete, or more than one cluster responded.\n  \
-             6  diff found a difference.\n\n\
+             6  diff or plan found a difference.\n\n\
              With -o json, an error is a JSON object on stderr, with exitCode and message.",
         ))
         .subcommands(groups.into_iter().flat_map(|(_, commands)| commands));

@@ -134,6 +134,13 @@ pub(super) fn host(matches: &ArgMatches) -> Policy {
     }
 }
 
+pub(super) fn site(matches: &ArgMatches) -> Policy {
+    Policy {
+        uses_cluster: matches.subcommand_name() == Some("diff"),
+        ..REQUEST
+    }
+}
+
 pub(super) fn snapshot(matches: &ArgMatches) -> Policy {
     Policy {
         uses_cluster: matches.subcommand_name() == Some("save"),

@@ -12,13 +12,13 @@ use super::report::ChangeReport;
 use super::unused_hooks::UnusedHooks;
 use super::wait::{Awaited, ChangeWait, Verb};
 use super::whole_file::AppliedFile;
+use super::write::PendingWrite;
 use super::{ChangeFlags, legacy_wait};
-use crate::client::HistoryError;
 use crate::ctl::rollout::explain::RESPONSE_TIMEOUT;
 use crate::ctl::rollout::print_progress;
 use crate::ctl::session::{self, Session};
 use crate::ctl::{Exit, GlobalOptions};
-use crate::fleet::history::{AppliedChange, ApplyRequest, ChangeRefusal, PlannedChange};
+use crate::fleet::history::{AppliedChange, ApplyRequest, PlannedChange};
 
 const FILE_HELP: &str = "\
 Example: etcdctl apply site.yaml -m 'Move to 8081' --wait --undo-on-failure
@@ -32,16 +32,15 @@ Example: etcdctl apply site.yaml -m 'Move to 8081' --wait --undo-on-failure
 
 Other keys below a prefix are removed, unless they are hidden or have a TTL or a lease. A scalar is stored as it is typed, \
 and a list as JSON. With --wait, it exits with 5 if a hook fails, a value of the file is reverted or the time is over, also after an undo. \
-A top-level `secret: true` acts as --no-values, and hides the values in the history too.";
+A top-level `secret: true` acts as --no-values, and hides the values in the history too.
+
+For a site, as in etcdctl apply ., it shows the plan and asks on a terminal. --wait and --undo-on-failure are then always on.";
 
 const SECRET_UNSUPPORTED: &str = "`secret: true` needs cluster version 6, so nothing was changed: upgrade all members and run \
      etcdctl cluster-version raise, or use --no-values, with which the history still shows the values";
 
-/// The maximum number of times that a guarded job tries again because another write came first.
-const CONFLICTS_MAX: usize = 100;
-
 #[derive(Parser)]
-#[command(name = "apply", about = "Make prefixes equal to a keys file, in one change.", after_help = FILE_HELP)]
+#[command(name = "apply", about = "Apply a site, or make prefixes equal to a keys file, in one change.", after_help = FILE_HELP)]
 struct ApplyFlags {
     #[command(flatten)]
     input: KeysFileFlags,
@@ -101,16 +100,17 @@ async fn apply(
     }
 
     let mut queue = QueueWait::new(flags.now, limit);
-    let mut conflicts = 0;
     let written = loop {
-        let attempt = try_write(session, flags, keys, &mut queue, &mut conflicts, report);
+        let attempt = try_write(session, flags, keys, &mut queue, report);
         if let Some(written) = Box::pin(attempt).await.transpose() {
             break written;
         }
         print_progress(session, "comparing the file again");
         report.clear();
     };
-    queue.leave(session, &keys.wanted).await;
+    queue
+        .leave(session, keys.wanted.api, &keys.wanted.prefixes)
+        .await;
 
     let WrittenChange {
         change,
@@ -163,7 +163,6 @@ async fn try_write(
     flags: &ApplyFlags,
     keys: &mut LoadedKeys<'_>,
     queue: &mut QueueWait,
-    conflicts: &mut usize,
     report: &mut ChangeReport,
 ) -> Result<Option<WrittenChange>, Exit> {
     let CheckedChange {
@@ -181,45 +180,28 @@ async fn try_write(
     }
 
     let is_guarded = flags.undo_on_failure && matches!(awaited, Some(Awaited::Hooks(_)));
-    let mut request = ApplyRequest {
+    let request = ApplyRequest {
         wanted: wanted.clone(),
         expect: Some(plan.state.clone()),
         message: flags.change.message.clone().unwrap_or_default(),
         undo_on_failure: is_guarded,
         secret: keys.is_secret(),
-        after: None,
+        ..ApplyRequest::default()
     };
 
-    loop {
-        let mut passed = None;
-        if is_guarded {
-            let Some(open) = queue.wait(session, wanted, &plan, &watched).await? else {
-                return Ok(None);
-            };
-            request.after = if flags.now { None } else { open.last_change };
-            passed = Some(open);
-        }
-
-        let may_retry = is_guarded && *conflicts < CONFLICTS_MAX;
-        match session.client.apply_keys(&request).await {
-            Ok(change) => {
-                if let Some(passed) = &passed {
-                    queue.report(session, passed, report)?;
-                }
-                return Ok(Some(WrittenChange {
-                    change,
-                    plan,
-                    awaited,
-                    warnings,
-                    unused,
-                }));
-            }
-            Err(HistoryError::Refused(ChangeRefusal::Contended)) if may_retry => *conflicts += 1,
-            Err(HistoryError::Refused(ChangeRefusal::Outdated)) if may_retry => {
-                *conflicts += 1;
-                return Ok(None);
-            }
-            Err(error) => return Err(keys.explain(error)),
-        }
-    }
+    let write = PendingWrite {
+        request,
+        plan: &plan,
+        watched: &watched,
+    };
+    let sent = write
+        .send(session, queue, report, |error| keys.explain(error))
+        .await?;
+    Ok(sent.map(|change| WrittenChange {
+        change,
+        plan,
+        awaited,
+        warnings,
+        unused,
+    }))
 }

@@ -14,11 +14,17 @@ pub(super) mod undo;
 mod unused_hooks;
 mod wait;
 mod whole_file;
+mod write;
 
 use std::time::Duration;
 
 use clap::Args;
 
+pub(super) use self::queue::QueueWait;
+pub(super) use self::report::ChangeReport;
+pub(super) use self::wait::{ChangeWait, Verb};
+pub(super) use self::whole_file::AppliedFile;
+pub(super) use self::write::PendingWrite;
 use super::{GlobalOptions, global};
 
 // The flags shared by `apply` and `undo`. This is not a doc comment, because clap would show that as help text.

@@ -9,6 +9,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::report::ChangeReport;
+use crate::api::Api;
 use crate::client::RecordError;
 use crate::ctl::Exit;
 use crate::ctl::rollout::explain::RESPONSE_TIMEOUT;
@@ -30,9 +31,11 @@ const NOT_EXCLUSIVE: &str = "below cluster version 7, two waiting jobs may start
 
 /// A job's wait for the changes ahead of it.
 #[derive(Default)]
-pub(super) struct QueueWait {
+pub(in crate::ctl) struct QueueWait {
     /// Whether the job has `--now`.
-    is_urgent: bool,
+    pub(super) is_urgent: bool,
+    /// The number of the job's writes that were refused because another write came first.
+    pub(super) conflicts: usize,
     limit: Option<Duration>,
     /// The ID under which the job has taken a place at the member.
     job: Option<u64>,
@@ -45,7 +48,7 @@ pub(super) struct QueueWait {
 }
 
 impl QueueWait {
-    pub(super) fn new(is_urgent: bool, limit: Option<Duration>) -> Self {
+    pub(in crate::ctl) fn new(is_urgent: bool, limit: Option<Duration>) -> Self {
         Self {
             is_urgent,
             limit,
@@ -121,14 +124,14 @@ impl QueueWait {
     }
 
     /// Gives up the job's place. Ignores a failure, because the place also expires by itself.
-    pub(super) async fn leave(&self, session: &Session, wanted: &WantedKeys) {
+    pub(in crate::ctl) async fn leave(&self, session: &Session, api: Api, prefixes: &[String]) {
         let Some(id) = self.job else {
             return;
         };
 
         let query = ChangeQueueQuery {
-            api: wanted.api,
-            keys: wanted.prefixes.clone(),
+            api,
+            keys: prefixes.to_vec(),
             job: Some(QueuedJob {
                 id,
                 prefixes: Vec::new(),
@@ -139,7 +142,7 @@ impl QueueWait {
 
     /// Returns the deadline for the job's next wait. The time in the queue counts towards
     /// `--timeout`.
-    pub(super) fn deadline(&self) -> WaitDeadline {
+    pub(in crate::ctl) fn deadline(&self) -> WaitDeadline {
         let running = self.deadline.clone();
         let mut deadline = running.unwrap_or_else(|| WaitDeadline::new(self.limit));
         deadline.note_progress();

@@ -9,13 +9,13 @@ use crate::ctl::{Exit, Output};
 use crate::fleet::history::AppliedChange;
 
 /// The output of a multi-step command. Text is printed at once, while JSON fields are collected until the end.
-pub(super) struct ChangeReport {
+pub(in crate::ctl) struct ChangeReport {
     output: Output,
     fields: Map<String, Value>,
 }
 
 impl ChangeReport {
-    pub(super) fn new(output: Output) -> Self {
+    pub(in crate::ctl) fn new(output: Output) -> Self {
         Self {
             output,
             fields: Map::new(),
@@ -24,7 +24,7 @@ impl ChangeReport {
 
     /// Prints `text` immediately. With JSON output, instead stores `json` under `field`, to be
     /// printed at the end.
-    pub(super) fn add(&mut self, field: &str, text: &str, json: Value) -> Result<(), Exit> {
+    pub(in crate::ctl) fn add(&mut self, field: &str, text: &str, json: Value) -> Result<(), Exit> {
         if self.output != Output::Json {
             return print_unless_closed(text);
         }
@@ -65,7 +65,7 @@ impl ChangeReport {
     }
 
     /// Corrects `wait.complete`, if the command fails although its own change has succeeded.
-    pub(super) fn mark_incomplete(&mut self) {
+    pub(in crate::ctl) fn mark_incomplete(&mut self) {
         if let Some(wait) = self.fields.get_mut("wait") {
             wait["complete"] = json!(false);
         }
@@ -73,7 +73,7 @@ impl ChangeReport {
 
     /// Prints the collected JSON, and returns `outcome`. The JSON is printed even on failure, as scripts need the
     /// change's ID.
-    pub(super) fn finish(self, outcome: Result<(), Exit>) -> Result<(), Exit> {
+    pub(in crate::ctl) fn finish(self, outcome: Result<(), Exit>) -> Result<(), Exit> {
         if self.fields.is_empty() {
             return outcome;
         }

@@ -8,10 +8,11 @@ use super::ChangeFlags;
 use super::report::ChangeReport;
 use super::wait::{Awaited, ChangeWait, Verb};
 use crate::api::Api;
-use crate::ctl::rollout::WaitDeadline;
+use crate::ctl::rollout::{AwaitedHooks, WaitDeadline};
 use crate::ctl::session::{self, Session};
 use crate::ctl::{Exit, GlobalOptions};
-use crate::fleet::history::{HistoryQuery, KeyDiff, UndoRequest};
+use crate::fleet::history::{HistoryEntry, HistoryQuery, KeyDiff, UndoRequest};
+use crate::fleet::site::layout;
 use crate::keys_file::list_parents;
 
 /// The maximum number of keys that `undo --wait` lists individually when it looks up the affected
@@ -65,7 +66,11 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
             // Skip looking up the affected hooks if the history lacks some of the change's keys or
             // values (`is_partial`). The server will refuse that undo anyway, and say why.
-            if let Some(api) = entry.api
+            if let Some(site) = find_site(&entry) {
+                awaited = Some(Awaited::Hooks(
+                    AwaitedHooks::find_in_site(session, &site).await?,
+                ));
+            } else if let Some(api) = entry.api
                 && !entry.is_partial
             {
                 awaited = Some(find_hooks_of(session, api, &entry.keys).await?);
@@ -93,6 +98,27 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         }
     });
     report.finish(outcome)
+}
+
+/// Returns the site to which all keys of a change belong.
+fn find_site(change: &HistoryEntry) -> Option<String> {
+    let is_of_keys_file = change
+        .file
+        .as_ref()
+        .is_some_and(|file| !file.starts_with("site:"));
+    if change.api != Some(Api::V2) || is_of_keys_file {
+        return None;
+    }
+
+    let mut sites = BTreeSet::new();
+    for diff in &change.keys {
+        sites.insert(layout::parse_key(&diff.key.to_text())?.0.to_owned());
+    }
+    if sites.len() > 1 {
+        None
+    } else {
+        sites.pop_first()
+    }
 }
 
 /// Finds the hooks that watch the keys of a change. Fails if there is none.

@@ -36,19 +36,19 @@ pub(super) enum Awaited {
 
 /// The command that was run with `--wait`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Verb {
+pub(in crate::ctl) enum Verb {
     Apply { undo_on_failure: bool },
     Undo,
 }
 
-pub(super) struct ChangeWait<'a> {
-    pub(super) session: &'a Session,
-    pub(super) verb: Verb,
-    pub(super) change: &'a AppliedChange,
+pub(in crate::ctl) struct ChangeWait<'a> {
+    pub(in crate::ctl) session: &'a Session,
+    pub(in crate::ctl) verb: Verb,
+    pub(in crate::ctl) change: &'a AppliedChange,
     /// The file of an apply. An undo has no values besides those of its change.
-    pub(super) file: Option<&'a AppliedFile<'a>>,
-    pub(super) limit: Option<Duration>,
-    pub(super) report: &'a mut ChangeReport,
+    pub(in crate::ctl) file: Option<&'a AppliedFile<'a>>,
+    pub(in crate::ctl) limit: Option<Duration>,
+    pub(in crate::ctl) report: &'a mut ChangeReport,
 }
 
 impl Awaited {
@@ -83,7 +83,7 @@ impl ChangeWait<'_> {
     /// The cluster has no outcome to report if, for example, nothing changed or no hook watches the
     /// changed keys. In that case, waits until `hooks` have applied the latest values of their
     /// keys.
-    pub(super) async fn follow(
+    pub(in crate::ctl) async fn follow(
         &mut self,
         hooks: &AwaitedHooks,
         mut deadline: WaitDeadline,
@@ -91,6 +91,14 @@ impl ChangeWait<'_> {
         let followed = self.find_decisive_change(hooks, &mut deadline).await;
 
         let Some(followed) = followed.map_err(|exit| self.explain_error(exit))? else {
+            // A site may have no service on any host, as before the first host of a role boots.
+            if hooks.is_site {
+                let present = hooks.fetch_present(self.session, &deadline).await;
+                if present.is_ok_and(|present| present.hooks.is_empty() && !present.lacks_reports) {
+                    return self.confirm_values().await;
+                }
+            }
+
             let note = match self.change.id {
                 Some(id) => {
                     format!("change {id} was not undone, because the failure is about other keys")
@@ -228,7 +236,11 @@ impl ChangeWait<'_> {
         deadline: &mut WaitDeadline,
     ) -> Result<Option<FollowedChange>, Exit> {
         if let Some(id) = self.change.id {
-            let followed = hooks.follow(self.session, id, deadline).await?;
+            let mut followed = hooks.follow(self.session, id, deadline).await?;
+            // A site has keys that no hook watches, such as its list of hosts.
+            if hooks.is_site {
+                followed.progress.unwatched.clear();
+            }
             self.report_gaps(&followed.progress)?;
 
             if followed.progress.outcome.is_some() {

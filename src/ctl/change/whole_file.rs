@@ -23,12 +23,12 @@ const PAGE_SIZE: usize = 8;
 const COMPARISON_LIMIT: Duration = Duration::from_secs(60);
 
 /// A keys file that the cluster's keys were made equal to.
-pub(super) struct AppliedFile<'a> {
-    pub(super) session: &'a Session,
-    pub(super) wanted: &'a WantedKeys,
-    pub(super) plan: &'a PlannedChange,
+pub(in crate::ctl) struct AppliedFile<'a> {
+    pub(in crate::ctl) session: &'a Session,
+    pub(in crate::ctl) wanted: &'a WantedKeys,
+    pub(in crate::ctl) plan: &'a PlannedChange,
     /// The index at which the keys equalled the file.
-    pub(super) index: u64,
+    pub(in crate::ctl) index: u64,
 }
 
 impl AppliedFile<'_> {

@@ -261,6 +261,14 @@ impl ClientConfig {
         self.names.is_empty()
     }
 
+    pub(super) fn has_named_file(&self) -> bool {
+        self.file.is_some()
+    }
+
+    pub(super) fn has_identity(&self) -> bool {
+        self.ca.is_some() || self.identity.is_some() || self.username.is_some()
+    }
+
     /// Loads the certificates.
     pub(super) fn connector(&self) -> Result<Connector, Exit> {
         let connector = match self.ca.clone() {

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::suspects::describe_origin;
 use crate::ctl::session::Session;
+use crate::ctl::site_names::find_service;
 use crate::fleet::report::{self, view::Presence};
 use crate::fleet::rollout::advice::{format_command, format_host_command, format_resume};
 use crate::fleet::rollout::{Group, ListedBlocker, ListedHalt, ListedHost, ListedRollout, Phase};
@@ -67,6 +68,9 @@ impl SilentHosts {
 
 /// Returns a rollout's display name, such as `/config/lb (hook haproxy)`.
 pub(crate) fn describe(group: &Group) -> String {
+    if let Some((site, service)) = find_service(group) {
+        return format!("{service} (site {site})");
+    }
     to_line(&format!("{} (hook {})", group.label(), group.hook))
 }
 

@@ -17,8 +17,9 @@ use crate::client::{Fault, RecordError};
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
 use crate::fleet::rollout::{
-    ChangeOutcome, ChangeProgress, Group, HookStage, ProgressQuery, Supersession,
+    ChangeOutcome, ChangeProgress, Group, HookResult, HookStage, ProgressQuery, Supersession,
 };
+use crate::fleet::site::layout;
 
 /// The time limit for finding out which hooks to wait for, which is done before the change is
 /// written. It is long enough for a leader election, and for a newly started member to receive its
@@ -39,6 +40,7 @@ pub(crate) struct AwaitedHooks {
     pub(crate) earlier_changes: Vec<u64>,
     /// The hooks that had not applied the keys when this command started.
     pub(crate) lagging: LaggingHooks,
+    pub(crate) is_site: bool,
 }
 
 impl AwaitedHooks {
@@ -51,6 +53,26 @@ impl AwaitedHooks {
         session: &Session,
         api: Api,
         prefixes: &[String],
+    ) -> Result<Self, Exit> {
+        Self::discover(session, api, prefixes, false).await
+    }
+
+    /// Finds the hooks of a site. There may be none yet, because the change itself creates them.
+    pub(crate) async fn find_in_site(session: &Session, site: &str) -> Result<Self, Exit> {
+        Box::pin(Self::discover(
+            session,
+            Api::V2,
+            &layout::list_prefixes(site),
+            true,
+        ))
+        .await
+    }
+
+    async fn discover(
+        session: &Session,
+        api: Api,
+        prefixes: &[String],
+        is_site: bool,
     ) -> Result<Self, Exit> {
         let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
         let query = ProgressQuery {
@@ -72,6 +94,9 @@ impl AwaitedHooks {
             }
 
             if !progress.lacks_reports || deadline.remaining().is_zero() {
+                if is_site {
+                    break progress;
+                }
                 return Err(refuse_unwatched(session, query, &progress).await);
             }
             sleep(POLL_INTERVAL).await;
@@ -97,6 +122,7 @@ impl AwaitedHooks {
             groups: selected.into_iter().map(|rollout| rollout.group).collect(),
             earlier_changes: progress.in_progress,
             lagging,
+            is_site,
         })
     }
 
@@ -108,6 +134,21 @@ impl AwaitedHooks {
     ) -> Result<ChangeProgress, RecordError> {
         let read = || session.client.fetch_progress(&self.query);
         deadline.retry(session, read).await
+    }
+
+    /// Fetches each hook's result for change `id`, which has ended.
+    pub(crate) async fn fetch_results(
+        &self,
+        session: &Session,
+        id: u64,
+    ) -> Result<Vec<HookResult>, RecordError> {
+        let query = ProgressQuery {
+            change: Some(id),
+            ..self.query.clone()
+        };
+        let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
+        let read = || session.client.fetch_progress(&query);
+        Ok(deadline.retry(session, read).await?.hooks)
     }
 
     /// Waits for the outcome of change `id`. If the hooks apply a later change instead, returns the

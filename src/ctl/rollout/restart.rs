@@ -11,6 +11,7 @@ use super::{AwaitedRollouts, WaitDeadline, WaitOutcome, WaitReport, timeout_opti
 use crate::api::Api;
 use crate::client::random_key;
 use crate::ctl::session::{self, Session};
+use crate::ctl::site_names::find_service;
 use crate::ctl::{Exit, GlobalOptions, args};
 use crate::fleet::rollout::advice::format_resume;
 use crate::fleet::rollout::{Group, ListedRollout, Overview, RestartRequest};
@@ -24,7 +25,7 @@ pub(crate) fn command() -> Command {
              Needs a hook with rollout, write permission for its first key, and cluster version 7.",
         )
         .args([
-            Arg::new("hook").value_name("HOOK").required(true).help("Name of the hook."),
+            Arg::new("hook").value_name("HOOK").required(true).help("Name of the hook, or of a service of the site."),
             args::key("Key of the hook, if several hooks have that name."),
             args::option("api", "API", "Only a hook in this keyspace (default: both).")
                 .value_parser(Api::NAMES),
@@ -39,7 +40,13 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
     session::run(&global, async |session| {
         let overview = session.client.fetch_rollouts().await?;
-        let overview = RolloutSelection::read(matches).filter(overview)?;
+        let mut overview = RolloutSelection::read(matches).filter(overview)?;
+        if let Some(site) = &global.site
+            && args::text(matches, "key").is_none()
+        {
+            select_in_site(&mut overview, site);
+        }
+
         let hook = args::text(matches, "hook").unwrap_or_default();
         let before = find_only_rollout(&overview, hook)?.clone();
 
@@ -47,6 +54,20 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let report = Box::pin(wait(session, &before.group, overview, limit)).await?;
         conclude(session, &before, &report)
     })
+}
+
+/// Keeps the service of `site` or, if it has none, the hand-written hooks. Never keeps another site's service.
+fn select_in_site(overview: &mut Overview, site: &str) {
+    let is_own = |rollout: &ListedRollout| {
+        find_service(&rollout.group).is_some_and(|(owner, _)| owner == site)
+    };
+    if overview.rollouts.iter().any(is_own) {
+        overview.rollouts.retain(is_own);
+    } else {
+        overview
+            .rollouts
+            .retain(|rollout| find_service(&rollout.group).is_none());
+    }
 }
 
 fn find_only_rollout<'a>(overview: &'a Overview, hook: &str) -> Result<&'a ListedRollout, Exit> {
@@ -59,7 +80,7 @@ fn find_only_rollout<'a>(overview: &'a Overview, hook: &str) -> Result<&'a Liste
         several => {
             let names = Vec::from_iter(several.iter().map(|rollout| describe(&rollout.group)));
             Err(Exit::refused(format!(
-                "several hooks have that name: {}; add the key of one of them, or --api",
+                "several hooks have that name: {}; add the key of one of them, or --api, or --site",
                 names.join(", ")
             )))
         }

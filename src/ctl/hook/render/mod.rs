@@ -24,16 +24,18 @@ const HELP: &str = "\
 Example: etcdctl render site.yaml stand-ins.yaml --host w1 --out rendered
 
 A template with dest: /etc/web.conf is written to rendered/etc/web.conf. No command runs, unless --check is given. \
-Exits with 1 if a hook fails; the files of the other hooks are still written.";
+Exits with 1 if a hook fails; the files of the other hooks are still written.
+
+For a site, etcdctl render . checks the templates for all hosts, and --host with --out writes the files of one.";
 
 #[derive(Parser)]
-#[command(name = "render", about = "Write the files of a host from a keys file, without a server.", after_help = HELP)]
+#[command(name = "render", about = "Check a site, or write the files of a host, without a server.", after_help = HELP)]
 struct RenderFlags {
     #[arg(
         value_name = "FILE",
         required = true,
         value_hint = ValueHint::FilePath,
-        help = "Keys file; - for stdin. Further files add or replace keys, such as secrets and announcements."
+        help = "A site, or a keys file; - for stdin. Further keys files add or replace keys, such as secrets and announcements."
     )]
     files: Vec<PathBuf>,
     #[arg(
@@ -42,7 +44,7 @@ struct RenderFlags {
         value_hint = ValueHint::DirPath,
         help = "Directory that stands for / on the host. A new one gets mode 0700."
     )]
-    out: PathBuf,
+    out: Option<PathBuf>,
     #[arg(
         long,
         value_name = "NAME",
@@ -111,6 +113,10 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         ));
     }
 
+    let Some(out) = flags.out.clone() else {
+        return Err(Exit::usage("--out is required for a keys file"));
+    };
+
     let keys = SiteKeys::read(&flags.files)?;
     let hooks = select_hooks(&flags, &keys)?;
     let mut renderer = HostRenderer {
@@ -119,7 +125,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             name: flags.host,
             address: flags.address,
         },
-        root: create_root(&flags.out)?,
+        root: create_root(&out)?,
         writers: BTreeMap::new(),
     };
 
@@ -142,9 +148,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     }
 
     for path in results.iter_mut().flat_map(|result| &mut result.files) {
-        *path = flags
-            .out
-            .join(path.strip_prefix(&renderer.root).unwrap_or(path));
+        *path = out.join(path.strip_prefix(&renderer.root).unwrap_or(path));
     }
     report(global, &results)
 }
@@ -183,7 +187,7 @@ fn select_hooks(flags: &RenderFlags, keys: &SiteKeys) -> Result<Hooks, Exit> {
 }
 
 /// Creates the directory of `--out`, and returns its canonical path.
-fn create_root(out: &Path) -> Result<PathBuf, Exit> {
+pub(in crate::ctl) fn create_root(out: &Path) -> Result<PathBuf, Exit> {
     // Use 0700, because a rendered file can contain secrets and still be world-readable. On the
     // real host, such a file relies on its directory's permissions.
     let created = DirBuilder::new().recursive(true).mode(0o700).create(out);

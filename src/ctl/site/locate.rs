@@ -1,0 +1,46 @@
+//! Finds the site file that a command refers to.
+
+use std::path::{Path, PathBuf};
+
+use clap::ArgMatches;
+
+use crate::ctl::Exit;
+use crate::ctl::terminal::diff::to_safe_line;
+use crate::site::{Diagnostic, SITE_FILE, find_site_file};
+
+/// Returns the site file of `--site`, or else the one in or above the current directory.
+pub(super) fn find_site(matches: &ArgMatches) -> Result<Option<PathBuf>, Exit> {
+    if let Some(path) = matches.get_one::<PathBuf>("site") {
+        return require_site_at(path).map(Some);
+    }
+
+    let current = std::env::current_dir().unwrap_or_default();
+    let mut directories = current.ancestors();
+    Ok(directories.find_map(|directory| find_site_file(&directory.join(SITE_FILE))))
+}
+
+pub(super) fn require_site(matches: &ArgMatches) -> Result<PathBuf, Exit> {
+    find_site(matches)?.ok_or_else(|| {
+        Exit::usage("found no site.yaml in or above the current directory; pass --site, or create a site with etcdctl init")
+    })
+}
+
+pub(super) fn require_site_at(path: &Path) -> Result<PathBuf, Exit> {
+    find_site_file(path).ok_or_else(|| {
+        Exit::usage(format!(
+            "{} is neither a site file nor a directory with a site.yaml; for a keys file, use etcdctl diff or apply",
+            path.display()
+        ))
+    })
+}
+
+impl From<Vec<Diagnostic>> for Exit {
+    fn from(diagnostics: Vec<Diagnostic>) -> Self {
+        let lines = Vec::from_iter(diagnostics.iter().map(format_diagnostic));
+        Self::plain(1, lines.join("\n"))
+    }
+}
+
+pub(super) fn format_diagnostic(diagnostic: &Diagnostic) -> String {
+    to_safe_line(diagnostic.to_string().as_bytes())
+}

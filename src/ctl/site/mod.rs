@@ -1,0 +1,50 @@
+//! The commands of sites: `init`, `plan`, `site`, and the forms of `apply` and `render` that take a site.
+//!
+//! - `locate` finds the site of a command, and `credentials` connects to its cluster.
+//! - `input` reads the site and its secrets, `comparison` plans against the cluster, and `print` formats the plan.
+//! - `consent` and `commit` guard an apply, and `results` reports it.
+
+pub(super) mod apply;
+mod commit;
+mod comparison;
+mod consent;
+mod credentials;
+mod diff;
+pub(super) mod init;
+mod input;
+mod locate;
+mod login;
+pub(super) mod plan;
+mod print;
+mod probe;
+pub(super) mod render;
+mod results;
+pub(super) mod select;
+mod user_data;
+
+use clap::{ArgMatches, Command};
+
+use super::{Exit, GlobalOptions};
+
+pub(crate) fn command() -> Command {
+    Command::new("site")
+        .about("Join hosts to a site, and get access to its cluster.")
+        .after_help("Example: etcdctl site login")
+        .subcommand_required(true)
+        .subcommands([
+            user_data::command(),
+            login::command(),
+            diff::command(),
+            probe::command(),
+        ])
+}
+
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    match matches.subcommand() {
+        Some(("user-data", inner)) => user_data::run(global, inner),
+        Some(("login", inner)) => login::run(global, inner),
+        Some(("diff", inner)) => diff::run(global, inner),
+        Some(("probe", inner)) => probe::run(global, inner),
+        Some(_) | None => Err(Exit::usage("site: expected user-data, login or diff")),
+    }
+}

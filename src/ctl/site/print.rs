@@ -1,0 +1,216 @@
+//! Formats a site's plan as text and as JSON.
+
+use serde_json::{Value, json};
+
+use super::comparison::Comparison;
+use super::locate::format_diagnostic;
+use crate::ctl::Exit;
+use crate::ctl::change::ChangeReport;
+use crate::ctl::rollout::print_progress;
+use crate::ctl::session::Session;
+use crate::ctl::terminal::diff::{indent_safely, to_safe_line};
+use crate::site::Diagnostic;
+use crate::site::plan::{
+    Action, CommandKind, FileChange, Plan, PlannedCommand, RightsChange, ServiceChange,
+};
+
+/// Prints the warnings to stderr, and adds the plan to `report`.
+pub(super) fn report_plan(
+    session: &Session,
+    site: &str,
+    comparison: &Comparison,
+    report: &mut ChangeReport,
+) -> Result<(), Exit> {
+    let plan = &comparison.plan;
+    for warning in &plan.warnings {
+        print_progress(session, &format_diagnostic(warning));
+    }
+    report.add("site", &format_plan(comparison), json!(site))?;
+
+    let follows = plan
+        .follows
+        .iter()
+        .map(|(service, hosts)| json!({ "service": service, "hosts": hosts }));
+    let rights = plan.rights.iter().map(|rights| {
+        json!({ "host": rights.target, "key": rights.key, "gains": rights.gains, "loses": rights.loses })
+    });
+    let notes = list_notes(plan)
+        .into_iter()
+        .map(|note| json!({ "severity": "note", "message": note, "file": null, "line": null }));
+    let findings = plan.warnings.iter().map(warning_to_json).chain(notes);
+
+    report.add(
+        "changes",
+        "",
+        plan.changes.iter().map(change_to_json).collect(),
+    )?;
+    report.add("follows", "", follows.collect())?;
+    report.add("rights", "", rights.collect())?;
+    report.add("storedOnly", "", json!(plan.stored_only))?;
+    report.add("waits", "", json!(plan.waits))?;
+    report.add("findings", "", findings.collect())
+}
+
+pub(super) fn format_plan(comparison: &Comparison) -> String {
+    let plan = &comparison.plan;
+    let mut lines = Vec::new();
+
+    for (service, hosts) in &plan.follows {
+        lines.push(format!(
+            "{service} on {} follows the instances",
+            hosts.join(", ")
+        ));
+    }
+    lines.extend(plan.rights.iter().map(describe_rights));
+    for service in &plan.stored_only {
+        lines.push(format!("{service} changes without an effect on any host"));
+    }
+
+    if comparison.is_empty() {
+        lines.push("the cluster has this version of the site".to_owned());
+    } else if lines.is_empty() && plan.changes.is_empty() {
+        lines.push("the stored site changes, but no service does".to_owned());
+    }
+    lines.extend(plan.waits.iter().map(|wait| format!("wait: {wait}")));
+    lines.extend(list_notes(plan).iter().map(|note| format!("note: {note}")));
+
+    let changes = plan.changes.iter().map(format_change);
+    changes
+        .chain(lines.iter().map(|line| to_line(line)))
+        .collect()
+}
+
+pub(super) fn warning_to_json(warning: &Diagnostic) -> Value {
+    json!({ "severity": "warning", "message": warning.message, "file": warning.file, "line": warning.line })
+}
+
+fn list_notes(plan: &Plan) -> Vec<&str> {
+    let missing = plan
+        .missing_secrets
+        .iter()
+        .map(|missing| missing.message.as_str());
+    missing
+        .chain(plan.notes.iter().map(String::as_str))
+        .collect()
+}
+
+fn format_change(change: &ServiceChange) -> String {
+    let effect = &change.effect;
+    let remark = match effect.action {
+        Action::Add => " (new)",
+        Action::Change => "",
+        Action::Remove => " (retired)",
+    };
+    let mut text = to_line(&format!(
+        "{} on {}{remark}",
+        change.service,
+        change.hosts.join(", ")
+    ));
+    if let Some(reason) = effect.unknown {
+        text += &format!("  ? {reason}, so the effect may differ\n");
+    }
+
+    // Keep the order in which a host takes the steps.
+    let (early, late): (Vec<_>, Vec<_>) = effect
+        .commands
+        .iter()
+        .partition(|command| matches!(command.kind, CommandKind::Prepare | CommandKind::Stop));
+    text.extend(early.into_iter().map(format_command));
+    text.extend(effect.files.iter().map(format_file));
+    text.extend(late.into_iter().map(format_command));
+    text
+}
+
+fn format_file(file: &FileChange) -> String {
+    let mark = match file.action {
+        _ if file.unknown.is_some() => '?',
+        Action::Add => '+',
+        Action::Change => '~',
+        Action::Remove => '-',
+    };
+    let mut line = format!("  {mark} {}", file.path.display());
+
+    let remarks = Vec::from_iter(file.details.iter().map(String::as_str).chain(file.unknown));
+    if !remarks.is_empty() {
+        line += &format!("  ({})", remarks.join("; "));
+    }
+    to_line(&line) + &indent_safely(file.diff.as_deref().unwrap_or_default())
+}
+
+fn format_command(command: &PlannedCommand) -> String {
+    let text = command.text.trim_end();
+    let mut line = command.kind.name().to_owned();
+    let mut script = String::new();
+    if text.contains('\n') {
+        script = indent_safely(text);
+    } else {
+        line += &format!(" {text}");
+    }
+
+    let line = match command.unknown {
+        Some(reason) => format!("  ? {line}  ({reason})"),
+        None => format!("  {line}"),
+    };
+    to_line(&line) + &script
+}
+
+fn describe_rights(rights: &RightsChange) -> String {
+    let target = &rights.target;
+    let mut parts = Vec::new();
+
+    if let Some(key) = &rights.key
+        && rights.is_new_key
+    {
+        parts.push(if rights.needs_consent {
+            format!("has the NEW key {key}, which needs --accept-key {target}")
+        } else {
+            format!("has the key {key}")
+        });
+    }
+    for (verb, services) in [("gains", &rights.gains), ("loses", &rights.loses)] {
+        if !services.is_empty() {
+            parts.push(format!("{verb} access to {}", services.join(", ")));
+        }
+    }
+
+    match target.strip_prefix('@') {
+        Some(role) => format!(
+            "rights: every host with the role {role} {}",
+            parts.join("; ")
+        ),
+        None => format!("rights: {target} {}", parts.join("; ")),
+    }
+}
+
+fn change_to_json(change: &ServiceChange) -> Value {
+    let effect = &change.effect;
+    let name_action = |action: Action, removal: &'static str| match action {
+        Action::Add => "add",
+        Action::Change => "change",
+        Action::Remove => removal,
+    };
+
+    let files = effect.files.iter().map(|file| {
+        json!({
+            "path": file.path.to_string_lossy(),
+            "action": name_action(file.action, "remove"),
+            "details": file.details,
+            "diff": file.diff,
+            "unknown": file.unknown,
+        })
+    });
+    let commands = effect.commands.iter().map(|command| json!({ "kind": command.kind.name(), "text": command.text, "unknown": command.unknown }));
+
+    json!({
+        "service": change.service,
+        "hosts": change.hosts,
+        "action": name_action(effect.action, "retire"),
+        "unknown": effect.unknown,
+        "files": Vec::from_iter(files),
+        "commands": Vec::from_iter(commands),
+    })
+}
+
+fn to_line(text: &str) -> String {
+    to_safe_line(text.as_bytes()) + "\n"
+}

@@ -1,0 +1,87 @@
+//! `etcdctl render SITE`: checks a site without a cluster, and writes the files of one host.
+
+use std::path::{Path, PathBuf};
+
+use clap::{ArgMatches, Command};
+use serde_json::json;
+
+use super::input::{LoadedSite, refuse_flags, secrets_option};
+use super::locate::format_diagnostic;
+use super::print::warning_to_json;
+use crate::agent::hook::site::Rendered;
+use crate::agent::hook::{CheckoutHook, OfflineHost};
+use crate::ctl::hook::render as keys_render;
+use crate::ctl::terminal::diff::to_safe_line;
+use crate::ctl::{Exit, GlobalOptions, Output, args};
+use crate::host::stderr;
+use crate::site::find_site_file;
+use crate::site::plan::render_site;
+
+pub(crate) fn command() -> Command {
+    keys_render::command().arg(secrets_option())
+}
+
+/// Renders a site, or else keys files.
+pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    let paths = Vec::from_iter(matches.get_many::<PathBuf>("files").into_iter().flatten());
+    let Some(site_file) = paths.first().and_then(|path| find_site_file(path)) else {
+        refuse_flags(matches, &["secrets"], "a site")?;
+        return keys_render::run(global, matches);
+    };
+
+    refuse_flags(
+        matches,
+        &["hooks_dir", "hooks_from", "hook", "check"],
+        "keys files",
+    )?;
+    if paths.len() > 1 {
+        return Err(Exit::usage(
+            "render takes one site; pass its secrets with --secrets",
+        ));
+    }
+    render(global, &LoadedSite::read(&site_file, matches)?, matches)
+}
+
+fn render(global: &GlobalOptions, site: &LoadedSite, matches: &ArgMatches) -> Result<(), Exit> {
+    let out = matches.get_one::<PathBuf>("out");
+    let host = OfflineHost {
+        name: site.read_hosts(matches, "host")?.pop(),
+        address: args::text(matches, "address").map(str::to_owned),
+    };
+    if out.is_some() != host.name.is_some() {
+        return Err(Exit::usage("--host and --out must be given together"));
+    }
+
+    let (paths, warnings) = render_site(&site.compiled, &site.secrets, &host)?;
+    if global.output != Output::Json {
+        for warning in &warnings {
+            stderr::line(format_diagnostic(warning));
+        }
+    }
+
+    let mut files = Vec::new();
+    let mut text = format!("the site {} is valid\n", site.name());
+    if let Some(out) = out {
+        files = write_paths(out, &paths)?;
+        text = files
+            .iter()
+            .map(|file| to_safe_line(file.as_bytes()) + "\n")
+            .collect();
+    }
+
+    let findings = Vec::from_iter(warnings.iter().map(warning_to_json));
+    let json = json!({ "site": site.name(), "files": files, "findings": findings });
+    Ok(global.output.print_result(&text, &json)?)
+}
+
+/// Creates `paths` below `out`, and returns their names there.
+fn write_paths(out: &Path, paths: &[Rendered]) -> Result<Vec<String>, Exit> {
+    let root = keys_render::create_root(out)?;
+    let written =
+        CheckoutHook::write(&root, paths).map_err(|error| Exit::usage(error.to_string()))?;
+
+    let names = written
+        .iter()
+        .map(|path| out.join(path.strip_prefix(&root).unwrap_or(path)));
+    Ok(names.map(|path| path.display().to_string()).collect())
+}

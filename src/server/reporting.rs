@@ -144,6 +144,11 @@ impl WorkerReports {
         make_heartbeat(Method::GET, "/v2/leader", &self.report())
     }
 
+    /// Returns whether this worker's hook service has opted in to a site.
+    pub(super) fn has_site(&self) -> bool {
+        self.report().report.items.find_site().is_some()
+    }
+
     fn report(&self) -> DigestedReport {
         report_within(&self.reporter, self.bytes_max.load(Ordering::Relaxed))
     }

@@ -113,6 +113,28 @@ impl<'a> Search<'a> {
         }
     }
 
+    /// Returns whether this worker belongs to a site, and most of its members now serve another
+    /// cluster. Managed TLS proves that they have the same secret.
+    ///
+    /// The next apply fills that cluster, and must find this worker there. The worker keeps its
+    /// services until then.
+    fn is_rebuilt_site(&self) -> bool {
+        let Poller {
+            upstream,
+            route,
+            reports,
+            ..
+        } = self.poller;
+        let replaced = self
+            .foreign
+            .iter()
+            .filter(|member| member.is_healthy() && route.members.contains(&member.address));
+
+        replaced.count() > route.members.len() / 2
+            && upstream.is_managed()
+            && reports.is_some_and(|reports| reports.has_site())
+    }
+
     /// Chooses a fallback member after the search has found no healthy one. Prefers an unhealthy
     /// member of this worker's cluster to a member of another cluster.
     ///
@@ -126,13 +148,14 @@ impl<'a> Search<'a> {
         //
         // If `is_pinned`, also require the high store index that results from a recovery or
         // restore. This keeps the worker from switching to an empty cluster that a reinstalled host
-        // has founded.
+        // has founded. The rebuilt cluster of a site is an exception.
         if let Some(member) = self.foreign.first()
             && self
                 .foreign
                 .iter()
                 .all(|other| other.cluster == member.cluster)
             && (!is_pinned
+                || self.is_rebuilt_site()
                 || self.poller.read_index(&member.address).await >= Some(RECOVERED_INDEX_MIN))
         {
             return Ok(member.clone());

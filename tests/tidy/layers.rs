@@ -122,6 +122,12 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         &["std::fs", "std::env", "std::process", "println!", "stderr"],
         "the check of a pull request must not touch the host that runs it",
     ),
+    ("src/site", SERVER, "the client compiles a site"),
+    (
+        "src/site",
+        &["crate::ctl", "crate::client", "clap"],
+        "the command line gives a plan its inputs",
+    ),
     ("src/template", SERVER, "templates need no server"),
     ("src/watched", SERVER, "keys are read through the API"),
     ("src/upstream/data_dir", SERVER, "an export needs no server"),
@@ -371,6 +377,7 @@ const SERDE_EDGES: &[&str] = &[
     "src/fleet/renewal.rs",
     "src/fleet/hook_keys.rs",
     "src/fleet/hook_source.rs",
+    "src/fleet/site.rs",
     "src/template/",
     "src/watched/tree/pages.rs",
     "src/yaml/read.rs",
@@ -400,6 +407,17 @@ fn each_layer_names_only_what_it_may() {
             complaints.extend(misnamed(&source, words, why));
         }
     }
+    report(&complaints);
+}
+
+#[test]
+fn a_site_is_pure_once_it_is_loaded() {
+    let words = [IMPURE, ["HashMap", "HashSet"].as_slice()].concat();
+    let complaints: Vec<String> = sources("src/site")
+        .into_iter()
+        .filter(|source| source.path != "src/site/load.rs")
+        .flat_map(|source| misnamed(&source, &words, "equal sources give equal keys"))
+        .collect();
     report(&complaints);
 }
 

@@ -31,6 +31,8 @@ pub(crate) struct Balancer {
     pub(super) passed: Option<Arc<BalancerInputs>>,
     /// The files that are in place. It applies only while the hook's command is pending.
     pub(super) installed: Installed,
+    /// The last cluster in which the hook has found its own keys.
+    pub(crate) cluster: Option<String>,
     instances: watch::Receiver<Option<Instances>>,
     /// The time at which to follow even if the instances have not changed.
     due_at: Option<Instant>,
@@ -98,6 +100,7 @@ impl Balancer {
         Some(Self {
             passed: passed.map(Arc::new),
             installed: Installed::Unusable,
+            cluster: record.cluster.clone(),
             instances: receiver,
             due_at: None,
             failures: 0,

@@ -94,6 +94,13 @@ impl Attempt {
             )));
         }
 
+        // A rebuilt cluster lacks the instances of workers until an apply gives them their rights.
+        let clusters = balancer.cluster.as_ref().zip(instances.cluster.as_ref());
+        if clusters.is_some_and(|(known, found)| known != found) {
+            let reason = "the cluster was replaced; apply the site";
+            return Err(ApplyError::Postponed(reason.to_owned()));
+        }
+
         let mut services = self.plan.hook.backends().to_vec();
         if let Some(passed) = &balancer.passed {
             services.extend_from_slice(passed.hook.backends());

@@ -12,6 +12,7 @@ use crate::watched::tree::Tree;
 /// The announced instances at one store index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Instances {
+    pub(crate) cluster: Option<String>,
     pub(crate) index: u64,
     pub(crate) lists: BackendLists,
     /// The keys whose value is no endpoint.
@@ -24,6 +25,7 @@ impl Instances {
     /// Reads the instances from `tree`. `prefixes` has the directory of each service.
     fn from_tree(tree: &Tree, prefixes: &BTreeMap<String, String>) -> Self {
         let mut instances = Self {
+            cluster: tree.cluster.clone(),
             index: tree.index,
             is_partial: tree.is_partial,
             ..Self::default()

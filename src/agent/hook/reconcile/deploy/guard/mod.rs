@@ -247,6 +247,11 @@ impl Guard {
 
         self.turn.sources.clone_from(&latest.sources);
         self.is_held = latest.hold.is_some();
+        if !self.is_held
+            && let Some(balancer) = &mut self.attempt.balancer
+        {
+            balancer.cluster.clone_from(&latest.removals.cluster);
+        }
 
         let deferred = self.turn.deferred.take();
         if deferred.is_some_and(|old| old.state == latest.state && old.digest == latest.digest) {

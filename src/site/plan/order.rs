@@ -109,6 +109,45 @@ impl<'a> Transition<'a> {
         Some(Fault::new(&key, &message))
     }
 
+    /// Finds a service that replaces another on its port and in a balancer. The old service would
+    /// wait for the balancer, the balancer for the new service, and the new service for the port.
+    pub(super) fn find_blocked_switch(&self) -> Option<Fault> {
+        let waits = self.list_port_waits();
+
+        for (name, balancer) in &self.new.services {
+            let Some(old) = self.old.services.get(name) else {
+                continue;
+            };
+            let before = old.list_followed();
+            let is_dropped = |service: &str| {
+                !self.new.services.contains_key(service)
+                    && before.iter().any(|followed| followed.as_str() == service)
+            };
+
+            for &added in balancer.list_followed().difference(&before) {
+                let hosts = self
+                    .new
+                    .services
+                    .get(added)
+                    .map_or(0, |service| service.hosts.len());
+                let blocked = waits
+                    .iter()
+                    .filter(|wait| wait.arriving == added.as_str() && is_dropped(wait.leaving));
+
+                if hosts > 0 && blocked.count() == hosts {
+                    let message = format!(
+                        "{added} needs the port of a service that must run until {name} has switched to {added}; give {added} another port"
+                    );
+                    return Some(Fault::new(
+                        &layout::hook_key(&balancer.site, added),
+                        &message,
+                    ));
+                }
+            }
+        }
+        None
+    }
+
     fn add_waits_of(&self, service: &ServiceVersion, waits: &mut Vec<String>) {
         let name = &service.name;
         let changes = Vec::from_iter(self.changes.iter().filter(|change| change.service == *name));

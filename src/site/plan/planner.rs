@@ -69,6 +69,7 @@ pub(crate) fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diag
     findings.extend(
         transition
             .find_deadlock()
+            .or_else(|| transition.find_blocked_switch())
             .map(|fault| fault.locate(compiled)),
     );
     findings.extend(binding::check_hosts(input, &bound));

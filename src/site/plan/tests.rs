@@ -248,3 +248,20 @@ fn two_services_cannot_swap_a_port() {
         "{error}"
     );
 }
+
+#[test]
+fn a_balancer_cannot_switch_to_a_service_that_needs_the_old_port() {
+    let mut fleet = Fleet::new();
+    fleet.edit_site("[shop]", "[store]");
+    fleet.write(
+        "services/edge/files/etc/list.j2",
+        "{{ backends('store') | length }}\n",
+    );
+    fleet.write("services/store/service.yaml", "restart: store\nport: 80\n");
+
+    let error = fleet.find_error();
+    assert!(error.ends_with("give store another port"), "{error}");
+
+    fleet.write("services/store/service.yaml", "restart: store\nport: 81\n");
+    fleet.try_plan().expect("the ports differ");
+}

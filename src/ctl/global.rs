@@ -18,6 +18,9 @@ use crate::client::v3::MessageLimits;
 use crate::cluster::Address;
 use crate::net::tls::Connector;
 
+/// The heading of these flags in the help.
+pub(super) const HEADING: &str = "Global options";
+
 /// The largest accepted `--timeout`, in seconds.
 const TIMEOUT_MAX: f64 = 24.0 * 3600.0;
 
@@ -114,7 +117,7 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
         args::option("keepalive-time", "SECONDS", "").hide(true).value_parser(parse_seconds),
         args::option("keepalive-timeout", "SECONDS", "").hide(true).value_parser(parse_seconds),
         args::boolean("insecure-transport", "").hide(true),
-        args::switch("insecure-skip-tls-verify", "Accept any certificate of a server; for tests only.").hide(mode != Mode::Etcd),
+        args::switch("insecure-skip-tls-verify", "Accept any certificate of a server; for tests only."),
         // Parse the DNS discovery flags of etcdctl 2, so that `--discovery-srv` can be rejected with advice.
         args::option("discovery-srv", "DOMAIN", "").short('D').hide(true),
         args::option("discovery-srv-name", "NAME", "").hide(true),
@@ -149,7 +152,7 @@ pub(super) fn flags(mode: Mode) -> Vec<Arg> {
         let is_global = flag.get_id() != "version";
         let flag = flag_name::add_alias(flag, mode == Mode::Etcd)
             .global(is_global)
-            .help_heading("Global options");
+            .help_heading(HEADING);
         match mode.find_variable(flag.get_id().as_str()) {
             Some(name) if flag.get_action().takes_values() => flag.env(name).hide_env_values(true),
             Some(name) => flag.env(name).value_parser(BoolishValueParser::new()),
@@ -213,7 +216,7 @@ pub(super) fn is_given(matches: &ArgMatches, id: &str) -> bool {
 /// Returns `--key-file` without its alias, for a command that has a `--key` of its own.
 pub(super) fn key_file() -> Arg {
     let help = "Private key of the client certificate (PEM, not encrypted).";
-    file("key-file", "ETCDCTL_KEY_FILE", help).help_heading("Global options")
+    file("key-file", "ETCDCTL_KEY_FILE", help).help_heading(HEADING)
 }
 
 /// Returns `--write-out` and `--hex`, the output flags of the etcd 3 commands.

@@ -145,6 +145,12 @@ const GROUPS: &[Group] = &[
             verb("announce", announce::command, announce::run, policy::announce),
             verb("with-lock", lock::command, lock::run, policy::lock),
             verb("lock", lock::old_command, lock::run, policy::lock),
+        ],
+    },
+    Group {
+        heading: "Hosts",
+        verbs: &[
+            verb("host", host::command, host::run, policy::host),
             verb("reboot", reboot::command, reboot::run, policy::reboot),
         ],
     },
@@ -182,7 +188,6 @@ const GROUPS: &[Group] = &[
             verb("tls", security::tls::command, security::tls::run, policy::offline),
             verb("secret", security::secret::command, security::secret::run, policy::offline),
             verb("token", security::token::command, security::token::run, policy::request),
-            verb("host", host::command, host::run, policy::host),
             verb("auth", security::auth::command, security::auth::run, policy::request),
             verb("user", security::user::command, security::user::run, policy::request),
             verb("role", security::role::command, security::role::run, policy::request),
@@ -311,7 +316,7 @@ impl Parser {
             return Ok(parsed);
         }
 
-        let mut command = command(self.mode);
+        let mut command = build_screens(self.mode);
         if let Some(moved) = etcd::move_early_flags(self.mode, &command, arguments) {
             return self.parse(&moved);
         }
@@ -422,30 +427,9 @@ fn groups(mode: Mode) -> Vec<(&'static str, Vec<Command>)> {
     groups
 }
 
-/// Returns the template for the top-level help. Renders each command group separately, because clap supports only one heading.
-fn help_template(groups: &[(&str, Vec<Command>)]) -> String {
-    let width = groups
-        .iter()
-        .flat_map(|(_, commands)| commands)
-        .map(|command| command.get_name().len())
-        .max()
-        .unwrap_or(0);
-    let row = |command: &Command| {
-        Command::new(format!("{:width$}", command.get_name()))
-            .about(command.get_about().cloned().unwrap_or_default())
-            .hide(command.is_hide_set())
-    };
-
-    let mut template =
-        String::from("{before-help}{about-with-newline}\n{usage-heading} {usage}\n\n");
-    for (heading, commands) in groups {
-        let mut list = Command::new("etcdctl")
-            .disable_help_subcommand(true)
-            .help_template(format!("{heading}:\n{{subcommands}}"))
-            .subcommands(commands.iter().map(row));
-        template += &format!("{}\n", list.render_help());
-    }
-    template + "Global options:\n{options}{after-help}"
+/// Builds the definition that prints the help screens and explains usage errors.
+fn build_screens(mode: Mode) -> Command {
+    command(mode).mut_subcommands(manual::screens::shorten)
 }
 
 /// Builds the complete clap definition of `etcdctl`, with all subcommands and help texts.
@@ -462,11 +446,10 @@ fn command(mode: Mode) -> Command {
 
     let mut command = root(mode)
         .about(
-            "Command-line client of etcd, the replicated key-value store that is part of the OS. It reads and writes keys \
-             through etcd's v2 and v3 APIs, runs the hooks that rewrite files and reload services when keys change, and \
-             administers the cluster.",
+            "Command-line client of etcd, the replicated key-value store that is part of the OS. It reads and writes \
+             keys, and rolls changes of files and services over your hosts.",
         )
-        .help_template(help_template(&groups))
+        .help_template(manual::screens::format_overview(mode, &groups))
         .before_help(help::heading("etcdctl"))
         .after_help(format!(
             "Flags take one dash or two, anywhere before --.\n\
@@ -511,7 +494,7 @@ fn to_exit(mode: Mode, error: &clap::Error, words: &[OsString]) -> Exit {
     if etcd::is_active(mode, name, inner) {
         if error.kind() == ErrorKind::MissingSubcommand {
             // Print the help and succeed when the subcommand is missing, as upstream etcdctl does.
-            let mut etcdctl = command(mode);
+            let mut etcdctl = build_screens(mode);
             let help = etcdctl.find_subcommand_mut(name).map(Command::render_help);
             return terminal::output::print(&help.unwrap_or_default().to_string())
                 .map_or_else(Exit::from, |()| Exit::success());

@@ -88,6 +88,43 @@ fn the_help_lists_each_visible_command_under_its_heading() {
 }
 
 #[test]
+fn the_first_screen_has_the_daily_work() {
+    let etcdctl = command(Mode::Own);
+    let help = etcdctl.clone().term_width(100).render_help().to_string();
+    let screen = help.lines().take(24);
+    let section = screen.skip_while(|line| *line != "Daily work:").skip(1);
+
+    let mut names = Vec::new();
+    for row in section.take_while(|line| !line.is_empty()) {
+        names.extend(row.split(' ').nth(2).filter(|name| !name.is_empty()));
+    }
+    assert!(names.starts_with(&["init", "plan", "apply"]), "{help}");
+    for name in names {
+        assert!(etcdctl.find_subcommand(name).is_some(), "{name}");
+    }
+}
+
+#[test]
+fn the_help_of_a_command_has_an_example_and_only_its_own_flags() {
+    for (mode, line, own_flag) in [
+        (Mode::Own, "etcdctl set --help", "--swap-with-index"),
+        (Mode::Own, "etcdctl -C a help undo", "--timeout <"),
+        (Mode::Own, "etcdctl role grant -h", "--range-end"),
+        (Mode::Own, "etcdctl v3 get --help", "--write-out"),
+        (Mode::Etcd, "etcdctl put --help", "--prev-kv"),
+    ] {
+        let parsed = build_screens(mode).try_get_matches_from(line.split(' '));
+        let help = parsed.expect_err("the help").to_string();
+        let (head, flags) = help.split_once("\nOptions:").expect(line);
+
+        assert!(head.contains("\nExample"), "{help}");
+        assert!(flags.contains(own_flag), "{help}");
+        assert!(flags.contains("etcdctl --help"), "{help}");
+        assert!(!help.contains("--key-file"), "{help}");
+    }
+}
+
+#[test]
 fn a_value_may_be_the_name_of_another_command() {
     for (mode, line, command, is_etcd) in [
         (

@@ -61,7 +61,7 @@ pub(crate) fn command() -> Command {
              etcdctl -C http://old.example:4001 export > tree.json\n  \
              etcdctl -C https://etcd3.example:2379 -u root export keys.json\n  \
              etcdctl export --prefix /services services.json\n  \
-             etcdctl export --format keys /config/app > site.yaml\n  \
+             etcdctl export --format keys /config/app > keys.yaml\n  \
              etcdctl export --data-dir /var/lib/etcd/default tree.json\n\
              \n\
              Works with any server that has the v2 API, and with etcd 3.4 and later. The export contains directories, \

@@ -21,8 +21,15 @@ use crate::ctl::{Exit, GlobalOptions};
 use crate::fleet::history::{AppliedChange, ApplyRequest, PlannedChange};
 
 const FILE_HELP: &str = "\
-Example: etcdctl apply site.yaml -m 'Move to 8081' --wait --undo-on-failure
-  # site.yaml
+Examples:
+  etcdctl apply .
+  sops -d secrets.sops.yaml | etcdctl apply . --secrets -
+  etcdctl apply keys.yaml -m 'Move to 8081' --undo-on-failure
+
+For a site, it shows the plan and asks on a terminal. --wait and --undo-on-failure are then always on.
+
+A keys file lists all keys below its prefixes:
+
   api: v2                          # or v3
   keys:
     /config/app:                   # this file owns everything below
@@ -32,9 +39,7 @@ Example: etcdctl apply site.yaml -m 'Move to 8081' --wait --undo-on-failure
 
 Other keys below a prefix are removed, unless they are hidden or have a TTL or a lease. A scalar is stored as it is typed, \
 and a list as JSON. With --wait, it exits with 5 if a hook fails, a value of the file is reverted or the time is over, also after an undo. \
-A top-level `secret: true` acts as --no-values, and hides the values in the history too.
-
-For a site, as in etcdctl apply ., it shows the plan and asks on a terminal. --wait and --undo-on-failure are then always on.";
+A top-level `secret: true` acts as --no-values, and hides the values in the history too.";
 
 const SECRET_UNSUPPORTED: &str = "`secret: true` needs cluster version 6, so nothing was changed: upgrade all members and run \
      etcdctl cluster-version raise, or use --no-values, with which the history still shows the values";

@@ -13,8 +13,8 @@ use crate::ctl::{Exit, GlobalOptions, session};
 #[derive(Parser)]
 #[command(
     name = "diff",
-    about = "Show what apply would change.",
-    after_help = "Example: etcdctl diff site.yaml\n\n\
+    about = "Show what apply would change for a keys file.",
+    after_help = "Example: etcdctl diff keys.yaml\n\n\
                   Exits with 0 if the cluster equals the file, and with 6 if it differs. etcdctl apply --help describes the file."
 )]
 struct DiffFlags {

@@ -166,11 +166,7 @@ fn write_after_help(page: &mut Roff, text: &str) {
             .or_else(|| paragraph.strip_prefix("Example: "))
         {
             page.control("SH", ["EXAMPLES"]);
-            page.control("nf", []);
-            for line in example.lines() {
-                page.text([roman(line.strip_prefix("  ").unwrap_or(line))]);
-            }
-            page.control("fi", []);
+            write_lines(page, example);
         } else if let Some(status) = paragraph.strip_prefix("Exit status:\n") {
             page.control("SH", ["EXIT STATUS"]);
             for line in status.lines() {
@@ -188,8 +184,21 @@ fn write_after_help(page: &mut Roff, text: &str) {
     }
     for note in notes {
         page.control("PP", []);
-        page.text([roman(note.replace('\n', " "))]);
+        if note.starts_with("  ") {
+            write_lines(page, note);
+        } else {
+            page.text([roman(note.replace('\n', " "))]);
+        }
     }
+}
+
+/// Writes commands or the content of a file, and keeps their line breaks.
+fn write_lines(page: &mut Roff, text: &str) {
+    page.control("nf", []);
+    for line in text.lines() {
+        page.text([roman(line.strip_prefix("  ").unwrap_or(line))]);
+    }
+    page.control("fi", []);
 }
 
 /// The command line of the daemon, from its table of options.
@@ -296,6 +305,7 @@ mod tests {
             "{page}"
         );
         assert_eq!(page.matches(".SH NOTES").count(), 1, "{page}");
+        assert!(read("man1/etcdctl-get.1").contains("ETCDCTL_CA_FILE"));
         assert!(read("man1/etcd.1").contains(".SH \"EXIT STATUS\""));
     }
 }

@@ -1,5 +1,6 @@
-//! Generated man pages and shell completions.
+//! Help screens, man pages and shell completions.
 
 pub(super) mod completion;
 pub(super) mod man;
 pub(super) mod man_files;
+pub(super) mod screens;

@@ -85,14 +85,16 @@ pub(crate) fn command() -> Command {
             .arg(key().required(true)),
             verb(
                 "unpause",
-                "End a pause. A halt stays until resume, or until the keys change.",
+                "End a pause. A halt stays until an undo, another change of the keys, or resume.",
                 "Example: etcdctl rollout unpause /config/app",
             )
             .arg(key().required(true)),
             verb(
                 "resume",
                 "Try a halted change again, beginning with the host that rolled back. Hosts that are set aside try again too.",
-                "Example: etcdctl rollout resume /config/app",
+                "Example: etcdctl rollout resume /config/app\n\n\
+                 It tries the same values, so use it after you have repaired a host. etcdctl undo takes a bad change back, \
+                 and etcdctl rollout unpause ends a pause.",
             )
             .arg(key().required(true)),
             verb(

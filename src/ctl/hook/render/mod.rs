@@ -21,7 +21,9 @@ use crate::ctl::{Exit, GlobalOptions, session};
 use crate::fleet::report::is_valid_name;
 
 const HELP: &str = "\
-Example: etcdctl render site.yaml stand-ins.yaml --host w1 --out rendered
+Examples:
+  etcdctl render . --host w1 --out rendered
+  etcdctl render keys.yaml stand-ins.yaml --host w1 --out rendered
 
 A template with dest: /etc/web.conf is written to rendered/etc/web.conf. No command runs, unless --check is given. \
 Exits with 1 if a hook fails; the files of the other hooks are still written.

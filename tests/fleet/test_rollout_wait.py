@@ -157,6 +157,8 @@ def test_a_halt_explains_itself_with_commands_that_work(programs, processes, api
         assert f"failed on {failed.name}: exit 3" in text and text.count("| refused by the service\n") == 1, text
         assert re.search(r"at \d{4}-\d\d-\d\d \d\d:\d\d:\d\dZ, in the step command\n", text), text
         assert re.search("last recorded change: .*/value at .* by root", text) and "rollout resume" in text, text
+        change = re.search(r"history --show (\d+)", text)[1]
+        assert text.index(f"etcdctl undo {change} --wait\n") < text.index("rollout resume"), text
         assert not re.search("[\x1b\x07\u202e]", text), text
     findings = json.loads(capture(admin, "-o", "json", *doctor).stdout)
     findings = [one for one in findings if "the hook files differ" not in one["finding"]]

@@ -82,7 +82,7 @@ fn rate(hook: &HookStatus) -> (Level, Option<&'static str>) {
         ),
         Condition::RolledBack => (
             Level::Problem,
-            "correct the keys of a hook that has rolled back",
+            "undo the change or correct the keys of a hook that has rolled back",
         ),
         Condition::Halted => (
             Level::Warning,

@@ -12,7 +12,9 @@ use super::suspects::describe_origin;
 use crate::ctl::session::Session;
 use crate::ctl::site_names::find_service;
 use crate::fleet::report::{self, view::Presence};
-use crate::fleet::rollout::advice::{format_command, format_host_command, format_resume};
+use crate::fleet::rollout::advice::{
+    format_command, format_host_command, format_resume, format_undo,
+};
 use crate::fleet::rollout::{Group, ListedBlocker, ListedHalt, ListedHost, ListedRollout, Phase};
 
 /// The timeout for optional requests, such as those that only add detail to a message.
@@ -193,6 +195,16 @@ fn describe_output(session: &Session, halt: &ListedHalt) -> Vec<String> {
 /// Returns the notes and suggested commands that apply only while the rollout is still halted.
 pub(super) fn list_remedies(rollout: &ListedRollout, halt: &ListedHalt) -> Vec<String> {
     let mut lines = Vec::new();
+    if let Some(id) = halt.find_change_to_undo() {
+        lines.push(format!("to take change {id} back: {}", format_undo(id)));
+    }
+    lines.extend(list_repairs(rollout, halt));
+    lines
+}
+
+/// Returns the remedies for a halt other than an undo.
+pub(super) fn list_repairs(rollout: &ListedRollout, halt: &ListedHalt) -> Vec<String> {
+    let mut lines = Vec::new();
     let waiting_for_first_files = rollout
         .hosts
         .iter()
@@ -222,9 +234,13 @@ pub(super) fn list_remedies(rollout: &ListedRollout, halt: &ListedHalt) -> Vec<S
         ));
     }
 
+    let source = match find_service(&rollout.group) {
+        Some(_) => "the site",
+        None => "the keys or the hook file",
+    };
     let resume = format_resume(&rollout.group);
     lines.push(format!(
-        "correct the keys or the hook file, or try again: {resume}"
+        "correct {source}; if the host was at fault, try the same values again: {resume}"
     ));
     lines.iter().map(|line| to_line(line)).collect()
 }

@@ -219,6 +219,16 @@ impl FollowedChange {
         !self.is_superseded() && !self.is_undone()
     }
 
+    fn is_undo_declined(&self) -> bool {
+        matches!(
+            self.progress.outcome,
+            Some(ChangeOutcome::Failed {
+                undo: AutomaticUndo::Declined { .. },
+                ..
+            })
+        )
+    }
+
     fn is_superseded(&self) -> bool {
         matches!(
             self.progress.outcome,
@@ -403,7 +413,13 @@ impl FollowedChange {
                 if !is_described {
                     lines.push(explain::summarize_halt(&rollout.group, halt));
                 }
-                lines.extend(explain::list_remedies(rollout, halt));
+
+                // Whatever has prevented the automatic undo may also apply to a manual one.
+                if self.is_undo_declined() {
+                    lines.extend(explain::list_repairs(rollout, halt));
+                } else {
+                    lines.extend(explain::list_remedies(rollout, halt));
+                }
             }
 
             for note in list_notes(rollout, &SilentHosts::default()) {

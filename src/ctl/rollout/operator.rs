@@ -4,7 +4,7 @@ use super::explain::{describe, to_line};
 use crate::ctl::Exit;
 use crate::ctl::security::auth::print_done;
 use crate::ctl::session::Session;
-use crate::fleet::rollout::advice::{format_resume, format_unpause};
+use crate::fleet::rollout::advice::{format_resume, format_undo, format_unpause};
 use crate::fleet::rollout::{Group, ListedRollout, OperatorCommand, Overview, Phase};
 
 pub(super) async fn set_pause(
@@ -43,11 +43,12 @@ pub(super) async fn set_pause(
             "is not paused"
         };
         let mut line = format!("Rollout of {} {state}", describe(group));
-        if !is_paused && rollout.halt.is_some() {
-            line += &format!(
-                "; it is still halted; to try again: {}",
-                format_resume(group)
-            );
+        if !is_paused && let Some(halt) = &rollout.halt {
+            let advice = match halt.find_change_to_undo() {
+                Some(id) => format!("to take change {id} back: {}", format_undo(id)),
+                None => format!("to try again: {}", format_resume(group)),
+            };
+            line += &format!("; it is still halted; {advice}");
         }
         lines.push(line);
     }

@@ -6,7 +6,12 @@ use std::fmt::Write as _;
 use super::Group;
 use crate::api::Api;
 
-/// Returns the command that ends the halt of a rollout.
+/// Returns the command that takes a change back, and waits for the hosts.
+pub(crate) fn format_undo(id: u64) -> String {
+    format!("etcdctl undo {id} --wait")
+}
+
+/// Returns the command that tries the values of a halted rollout again.
 pub(crate) fn format_resume(group: &Group) -> String {
     format_rollout_command("rollout resume", None, group)
 }

@@ -238,6 +238,17 @@ impl ListedRollout {
 impl ListedHalt {
     /// The value of [`Self::step`] when a service went down after its host had successfully applied the change.
     pub(crate) const OBSERVATION: &str = "observation";
+
+    /// Returns the latest suspected change. An earlier one may have values that were replaced
+    /// since, which `undo` refuses.
+    pub(crate) fn find_change_to_undo(&self) -> Option<u64> {
+        let suspects = self.suspects.iter().flatten();
+        let ids = suspects.filter_map(|suspect| match suspect {
+            Suspect::Change { id } => Some(*id),
+            Suspect::UntrackedKey { .. } | Suspect::HookFile { .. } => None,
+        });
+        ids.max()
+    }
 }
 
 impl ListedHost {

@@ -121,7 +121,7 @@ fn find_objection(group: &Group, rollout: &Rollout) -> Option<String> {
 
     let halt = rollout.active_halt()?;
     Some(format!(
-        "the rollout is halted by a failure on {}; remove its cause, and run {}",
+        "the rollout is halted by a failure on {}; undo the change that etcdctl rollout status names, or remove the cause and run {}",
         halt.host,
         format_resume(group)
     ))

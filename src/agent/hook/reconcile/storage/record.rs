@@ -117,7 +117,7 @@ pub(crate) enum RetryError {
     #[error("the hook {0} has not rolled back; see etcdctl hook status")]
     NotRolledBack(String),
     #[error(
-        "the hook {0} has `rollout`, so its state is halted for all hosts; for its `rollout resume` command, see etcdctl rollout status"
+        "the hook {0} has `rollout`, so its state is halted for all hosts; for its `undo` or `rollout resume` command, see etcdctl rollout status"
     )]
     Halted(String),
 }

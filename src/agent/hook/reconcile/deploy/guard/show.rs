@@ -125,7 +125,7 @@ impl Guard {
         match status {
             Status::RolledBack(_) => {
                 self.print(&format!(
-                    "{status}; correct the keys, or try them again with {advice}"
+                    "{status}; undo the change or correct the keys, or try them again with {advice}"
                 ));
             }
             Status::Waiting(_) | Status::Unreachable(_) => self.print(&status.to_string()),

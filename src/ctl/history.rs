@@ -8,14 +8,15 @@ use serde_json::json;
 use super::mode::Mode;
 use super::rollout::name_suspects;
 use super::session::{self, Session};
-use super::site_names::{abbreviate_commit, name_key, split_commit};
+use super::site::history::{add_public_values, format_site_diff};
+use super::site_names::{abbreviate_commit, find_site, name_key, name_keys, split_commit};
 use super::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
 use super::terminal::table;
 use super::{Exit, GlobalOptions};
 use crate::api::Api;
 use crate::client::{HistoryError, clean_key};
 use crate::fleet::history::{
-    ChangeRefusal, HistoryEntry, HistoryPage, HistoryQuery, TrackedPrefix,
+    ChangeRefusal, HistoryEntry, HistoryPage, HistoryQuery, KeyDiff, TrackedPrefix,
 };
 use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome};
 use crate::fleet::site::layout;
@@ -293,14 +294,17 @@ fn to_row(change: &HistoryEntry, key: Option<&str>, site: Option<&str>) -> [Stri
         commit.map(abbreviate_commit),
         text.lines().next().map(to_safe),
     ];
-    let message = Vec::from_iter(parts.into_iter().flatten());
+    let mut message = Vec::from_iter(parts.into_iter().flatten()).join(": ");
+    if let Some(site) = site {
+        message = name_keys(site, &message);
+    }
 
     [
         change.id.to_string(),
         format_time(change),
         format_caller(change),
         keys,
-        message.join(": "),
+        message,
         name_outcome(change).unwrap_or_default(),
     ]
 }
@@ -340,6 +344,10 @@ async fn show(session: &Session, id: u64, args: &HistoryArgs) -> Result<(), Exit
     if change.is_secret && args.secrets {
         change = session.client.fetch_secret_change(id).await?;
     }
+    let site = find_site(&change);
+    if let Some(site) = &site {
+        add_public_values(session, site, &mut change).await?;
+    }
 
     let mut text = format!(
         "change {id}: {}\ntime: {}\nby: {}\n",
@@ -356,6 +364,9 @@ async fn show(session: &Session, id: u64, args: &HistoryArgs) -> Result<(), Exit
         text += &format!("message: {}\n", to_safe(line));
     }
     text += &format_outcome(&change);
+    if let Some(site) = &site {
+        text = name_keys(site, &text);
+    }
 
     let values = if hides_values {
         DiffValues::Hidden
@@ -363,10 +374,7 @@ async fn show(session: &Session, id: u64, args: &HistoryArgs) -> Result<(), Exit
         DiffValues::Shown
     };
     for diff in &mut change.keys {
-        text += &match (diff.before.as_deref(), diff.after.as_deref()) {
-            (None, None) => format!("? {}\n", to_safe_line(&diff.key)),
-            (before, after) => format_key_diff(&diff.key, before, after, values),
-        };
+        text += &format_diff(site.as_deref(), diff, values);
         if diff.is_temporary {
             text += "  (got a TTL or a lease)\n";
         } else if diff.was_temporary {
@@ -380,13 +388,28 @@ async fn show(session: &Session, id: u64, args: &HistoryArgs) -> Result<(), Exit
     change.has_values &= !hides_values;
 
     if change.is_secret && !args.secrets {
+        let subject = if site.is_some() {
+            "the values with ?"
+        } else {
+            "the values"
+        };
         text +=
-            &format!("the values are secret; to see them: etcdctl history --show {id} --secrets\n");
+            &format!("{subject} are secret; to see them: etcdctl history --show {id} --secrets\n");
     }
     if change.is_partial {
         text += "not all keys and values are kept: they were too large, or their prefix was untracked\n";
     }
     Ok(session.output.print_result(&text, &json!(change))?)
+}
+
+fn format_diff(site: Option<&str>, diff: &KeyDiff, values: DiffValues) -> String {
+    if let Some(text) = site.and_then(|site| format_site_diff(site, diff, values)) {
+        return text;
+    }
+    match (diff.before.as_deref(), diff.after.as_deref()) {
+        (None, None) => format!("? {}\n", to_safe_line(&diff.key)),
+        (before, after) => format_key_diff(&diff.key, before, after, values),
+    }
 }
 
 fn format_action(change: &HistoryEntry) -> String {

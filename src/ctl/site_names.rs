@@ -1,7 +1,12 @@
 //! Translates a site's keys and history records into the names that its author knows.
 
+use std::collections::BTreeSet;
+
 use percent_encoding::percent_decode_str;
 
+use super::Exit;
+use super::terminal::diff::to_safe_line;
+use crate::api::Api;
 use crate::fleet::history::HistoryEntry;
 use crate::fleet::rollout::Group;
 use crate::fleet::site::layout;
@@ -21,6 +26,55 @@ pub(super) fn find_service(group: &Group) -> Option<(&str, &str)> {
     }
 }
 
+/// Returns the site to which all keys of a change belong.
+pub(super) fn find_site(change: &HistoryEntry) -> Option<String> {
+    let is_of_keys_file = change
+        .file
+        .as_ref()
+        .is_some_and(|file| !file.starts_with("site:"));
+    if change.api != Some(Api::V2) || is_of_keys_file {
+        return None;
+    }
+
+    let mut sites = BTreeSet::new();
+    for diff in &change.keys {
+        sites.insert(layout::parse_key(&diff.key.to_text())?.0.to_owned());
+    }
+    if sites.len() > 1 {
+        None
+    } else {
+        sites.pop_first()
+    }
+}
+
+/// Replaces each key and prefix of `site` in `text` by its name.
+pub(super) fn name_keys(site: &str, text: &str) -> String {
+    let is_separator = |letter: char| !letter.is_ascii_alphanumeric() && !"/._-~".contains(letter);
+    let mut named = String::new();
+
+    for piece in text.split_inclusive(is_separator) {
+        let word = piece.trim_end_matches(is_separator).trim_end_matches('.');
+        match name_key(site, word).or_else(|| name_place(site, word)) {
+            Some(name) => named.push_str(&piece.replacen(word, &name, 1)),
+            None => named.push_str(piece),
+        }
+    }
+    named
+}
+
+/// Does the same as [`name_keys`] for a text about a hook, if that is a site's service.
+pub(super) fn name_keys_of(group: &Group, text: &str) -> String {
+    match find_service(group) {
+        Some((site, _)) => name_keys(site, text),
+        None => text.to_owned(),
+    }
+}
+
+pub(super) fn name_keys_in_error(site: &str, mut exit: Exit) -> Exit {
+    exit.message = name_keys(site, &exit.message);
+    exit
+}
+
 /// Returns the source of a key of `site`, such as `shop/files/etc/shop.env.j2`.
 pub(super) fn name_key(site: &str, key: &str) -> Option<String> {
     if key == layout::assignments_key(site) {
@@ -37,6 +91,32 @@ pub(super) fn name_key(site: &str, key: &str) -> Option<String> {
     } else {
         let name = key.strip_prefix(&layout::secret_key(site, service, ""))?;
         Some(format!("{service} (secret {})", decode_segment(name)))
+    }
+}
+
+/// Returns the name of a prefix or an announcement of `site`.
+fn name_place(site: &str, key: &str) -> Option<String> {
+    let key = key.trim_end_matches('/');
+    if let Some(instance) = key.strip_prefix(&layout::instances_prefix(site, "")) {
+        return match instance.split_once('/') {
+            Some((service, host)) => Some(format!("{service}@{host}")),
+            None => Some(instance.to_owned()),
+        };
+    }
+
+    if layout::list_prefixes(site)
+        .iter()
+        .any(|prefix| prefix == key)
+    {
+        return Some(format!("the site {site}"));
+    }
+    let service = layout::parse_key(key)?.1?;
+    if key == layout::service_prefix(site, service) {
+        Some(service.to_owned())
+    } else if key == layout::secrets_prefix(site, service) {
+        Some(format!("{service} (secrets)"))
+    } else {
+        None
     }
 }
 
@@ -70,14 +150,31 @@ pub(super) fn abbreviate_commit(commit: &str) -> String {
 
 fn decode_segment(segment: &str) -> String {
     let escaped = segment.replace('~', "%");
-    percent_decode_str(&escaped)
-        .decode_utf8_lossy()
-        .into_owned()
+    to_safe_line(&Vec::from_iter(percent_decode_str(&escaped)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_in_a_message_get_names() {
+        for (text, expected) in [
+            (
+                "/sites/live/services/shop/files/a~2Fb.j2:3: bad",
+                "shop/files/a/b.j2:3: bad",
+            ),
+            ("(/services/live.shop/h2) is down.", "(shop@h2) is down."),
+            (
+                "cannot read /sites/live/services/shop.",
+                "cannot read shop.",
+            ),
+            ("/srv/sites/live/hooks/shop", "/srv/sites/live/hooks/shop"),
+            ("/services/shop/h2", "/services/shop/h2"),
+        ] {
+            assert_eq!(name_keys("live", text), expected);
+        }
+    }
 
     #[test]
     fn only_the_keys_of_the_own_site_get_names() {

@@ -10,9 +10,10 @@ use super::wait::{Awaited, ChangeWait, Verb};
 use crate::api::Api;
 use crate::ctl::rollout::{AwaitedHooks, WaitDeadline};
 use crate::ctl::session::{self, Session};
+use crate::ctl::site::undo::refuse_retirement;
+use crate::ctl::site_names::{find_site, name_keys_in_error};
 use crate::ctl::{Exit, GlobalOptions};
-use crate::fleet::history::{HistoryEntry, HistoryQuery, KeyDiff, UndoRequest};
-use crate::fleet::site::layout;
+use crate::fleet::history::{HistoryQuery, KeyDiff, UndoRequest};
 use crate::keys_file::list_parents;
 
 /// The maximum number of keys that `undo --wait` lists individually when it looks up the affected
@@ -37,7 +38,10 @@ struct UndoFlags {
     id: u64,
     #[command(flatten)]
     change: ChangeFlags,
-    #[arg(long, help = "Undo also if that removes all keys of a prefix.")]
+    #[arg(
+        long,
+        help = "Undo also if that removes all keys of a prefix, or a service of a site from all its hosts."
+    )]
     force: bool,
 }
 
@@ -57,18 +61,23 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     };
 
     let mut report = ChangeReport::new(global.output);
+    let mut site = None;
     let outcome = session::run_v3(&global, async |session| {
-        let mut awaited = None;
-        let mut is_secret = false;
-        if change.wait {
-            let entry = session.client.fetch_change(id).await?;
-            is_secret = entry.is_secret;
+        let entry = session.client.fetch_change(id).await?;
+        site = find_site(&entry);
+        if let Some(site) = &site
+            && !force
+        {
+            refuse_retirement(session, site, entry.clone()).await?;
+        }
 
+        let mut awaited = None;
+        if change.wait {
             // Skip looking up the affected hooks if the history lacks some of the change's keys or
             // values (`is_partial`). The server will refuse that undo anyway, and say why.
-            if let Some(site) = find_site(&entry) {
+            if let Some(site) = &site {
                 awaited = Some(Awaited::Hooks(
-                    AwaitedHooks::find_in_site(session, &site).await?,
+                    AwaitedHooks::find_in_site(session, site).await?,
                 ));
             } else if let Some(api) = entry.api
                 && !entry.is_partial
@@ -81,7 +90,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         report.add_change("change", &undone, Some(id))?;
 
         let mut wait = ChangeWait {
-            session: &session.with_secrecy(is_secret),
+            session: &session.with_secrecy(entry.is_secret),
             verb: Verb::Undo,
             change: &undone,
             file: None,
@@ -97,28 +106,11 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             None => Ok(()),
         }
     });
-    report.finish(outcome)
-}
 
-/// Returns the site to which all keys of a change belong.
-fn find_site(change: &HistoryEntry) -> Option<String> {
-    let is_of_keys_file = change
-        .file
-        .as_ref()
-        .is_some_and(|file| !file.starts_with("site:"));
-    if change.api != Some(Api::V2) || is_of_keys_file {
-        return None;
-    }
-
-    let mut sites = BTreeSet::new();
-    for diff in &change.keys {
-        sites.insert(layout::parse_key(&diff.key.to_text())?.0.to_owned());
-    }
-    if sites.len() > 1 {
-        None
-    } else {
-        sites.pop_first()
-    }
+    report.finish(match site {
+        Some(site) => outcome.map_err(|exit| name_keys_in_error(&site, exit)),
+        None => outcome,
+    })
 }
 
 /// Finds the hooks that watch the keys of a change. Fails if there is none.

@@ -166,10 +166,11 @@ impl ChangeWait<'_> {
     }
 
     fn fail_unless_in_force(&mut self, checked: Result<Option<String>, Exit>) -> Result<(), Exit> {
+        let noun = self.noun();
         let exit = match checked {
             Ok(None) => return Ok(()),
             Ok(Some(reason)) => Exit::incomplete(format!(
-                "not all of the file is in force\n{reason}\ncorrect the cause, and apply the file again"
+                "not all of the {noun} is in force\n{reason}\ncorrect the cause, and apply the {noun} again"
             )),
             Err(exit) => self.explain_error(exit),
         };
@@ -223,9 +224,26 @@ impl ChangeWait<'_> {
     fn report_wait(&mut self, waited: Result<WaitReport, Exit>) -> Result<WaitReport, Exit> {
         let waited = waited.map_err(|exit| self.explain_error(exit))?;
 
-        self.report
-            .add("wait", &waited.format_hosts(), waited.to_json())?;
+        let has_succeeded = waited.to_result().is_ok();
+        let hosts = self.select_hosts(waited.format_hosts(), has_succeeded);
+        self.report.add("wait", &hosts, waited.to_json())?;
         Ok(waited)
+    }
+
+    /// Drops the states of the hosts after a site's success, which has a summary of its own.
+    fn select_hosts(&self, lines: String, has_succeeded: bool) -> String {
+        if has_succeeded && self.is_site() {
+            return String::new();
+        }
+        lines
+    }
+
+    fn is_site(&self) -> bool {
+        self.file.is_some_and(AppliedFile::is_site)
+    }
+
+    fn noun(&self) -> &'static str {
+        self.file.map_or("file", AppliedFile::noun)
     }
 
     /// Waits for the change whose outcome determines the exit status, and returns that change.
@@ -306,7 +324,8 @@ impl ChangeWait<'_> {
         if self.session.output == Output::Json {
             json = followed.to_json(self.session).await;
         }
-        self.report.add(field, &followed.format_hosts(), json)?;
+        let hosts = self.select_hosts(followed.format_hosts(), followed.has_succeeded());
+        self.report.add(field, &hosts, json)?;
 
         if followed.has_succeeded() {
             return Ok(());
@@ -358,6 +377,13 @@ impl ChangeWait<'_> {
             return format!("the keys stay as change {id} has restored them");
         }
 
+        // After a rebuild or a restore, an undo would retire running services.
+        if self.is_site() && !wants_undo {
+            return format!(
+                "change {id} stays in effect; correct the cause, and apply the site again"
+            );
+        }
+
         let state = match &followed.progress.outcome {
             Some(ChangeOutcome::Failed {
                 undo: AutomaticUndo::Declined { reason },
@@ -366,13 +392,17 @@ impl ChangeWait<'_> {
                 // Do not suggest `etcdctl undo`, because whatever prevented the automatic undo may also apply to a
                 // manual undo.
                 return format!(
-                    "change {id} was not undone, because {reason}; correct the cause, and apply the file again"
+                    "change {id} was not undone, because {reason}; correct the cause, and apply the {} again",
+                    self.noun()
                 );
             }
-            Some(ChangeOutcome::Failed { .. }) if wants_undo => {
+            Some(ChangeOutcome::Failed { .. }) if wants_undo && !self.is_site() => {
                 "was not undone, because it was made without --undo-on-failure"
             }
             Some(ChangeOutcome::Failed { .. }) => "was not undone",
+            Some(_) | None if is_own && wants_undo && self.is_site() => {
+                "is still in progress, and will be undone if it fails"
+            }
             Some(_) | None if is_own && wants_undo => {
                 "is still in progress, and --undo-on-failure stays in effect"
             }
@@ -384,6 +414,7 @@ impl ChangeWait<'_> {
     /// Appends a note to `exit` that the change was written, and that only the wait has failed.
     fn explain_error(&self, exit: Exit) -> Exit {
         let done = match self.verb {
+            Verb::Apply { .. } if self.is_site() => "the site is stored",
             Verb::Apply { .. } => "the keys are applied",
             Verb::Undo => "the change is undone",
         };

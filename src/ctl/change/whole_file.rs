@@ -32,6 +32,15 @@ pub(in crate::ctl) struct AppliedFile<'a> {
 }
 
 impl AppliedFile<'_> {
+    pub(super) fn is_site(&self) -> bool {
+        self.wanted.file.starts_with("site:")
+    }
+
+    /// Returns the word for what was applied.
+    pub(super) fn noun(&self) -> &'static str {
+        if self.is_site() { "site" } else { "file" }
+    }
+
     /// Waits for the other changes and hooks of the file, after the change `own` has succeeded.
     /// Returns the reason if a value has not come into force.
     pub(super) async fn wait_for_rest(
@@ -127,7 +136,10 @@ impl AppliedFile<'_> {
         id: u64,
         deadline: &mut WaitDeadline,
     ) -> Result<FollowedChange, Exit> {
-        let line = format!("following change {id}, which has written other keys of the file");
+        let line = format!(
+            "following change {id}, which has written other keys of the {}",
+            self.noun()
+        );
         print_progress(self.session, &line);
         hooks.poll(self.session, id, deadline).await
     }
@@ -142,8 +154,9 @@ impl AppliedFile<'_> {
         };
         let cause = other.explain(self.session, deadline).await;
         format!(
-            "{cause}\nchange {} {state}, and it has keys of this file",
-            other.id
+            "{cause}\nchange {} {state}, and it has keys of this {}",
+            other.id,
+            self.noun()
         )
     }
 

@@ -125,9 +125,11 @@ impl FollowedChange {
     /// Formats one status line per host and hook. Hooks that take part in a rollout come first.
     pub(crate) fn format_hosts(&self) -> String {
         let mut lines = self.list_steps();
+        lines.retain(|line| !line.is_routine_load());
 
         for rollout in &self.overview.rollouts {
-            if self.covers(&rollout.group) {
+            // A site can have many services that the change does not touch.
+            if self.covers(&rollout.group) || rollout.group.to_site().is_some() {
                 continue;
             }
             lines.extend(rollout.hosts.iter().map(|host| HookLine {

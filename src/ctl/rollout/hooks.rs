@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use super::explain::{describe, to_line};
 use crate::ctl::failures::describe_failure;
 use crate::ctl::session::Session;
+use crate::ctl::site_names::{find_service, name_keys_of};
+use crate::fleet::hook_keys::SOURCE_NAME;
 use crate::fleet::rollout::advice::format_host_command;
 use crate::fleet::rollout::{Group, HookResult, HookStage, ListedHost, ListedRollout, Overview};
 
@@ -42,9 +44,18 @@ impl<'a> HookLine<'a> {
         self.state == name_stage(HookStage::Applied)
     }
 
+    /// Returns whether the line only says that a host reads the definition of a site's service.
+    /// It would look like the line of the service itself.
+    pub(super) fn is_routine_load(&self) -> bool {
+        let is_load = self.group.hook == SOURCE_NAME && find_service(self.group).is_some();
+        is_load && self.detail.is_none()
+    }
+
     /// Returns a text such as `w1: failed (exit 3)`.
     pub(super) fn describe(&self) -> String {
-        let detail = self.detail.map(|detail| format!(" ({detail})"));
+        let detail = self
+            .detail
+            .map(|detail| format!(" ({})", name_keys_of(self.group, detail)));
         to_line(&format!(
             "{}: {}{}",
             self.host,
@@ -140,7 +151,7 @@ pub(super) fn summarize_hook(hook: &HookResult) -> String {
 
     let mut line = format!("{}: {state} on {}", describe(&hook.group), hook.host);
     if let Some(reason) = &hook.reason {
-        line += &format!(": {reason}");
+        line += &format!(": {}", name_keys_of(&hook.group, reason));
     }
     to_line(&line)
 }

@@ -50,7 +50,7 @@ pub(crate) fn command() -> Command {
             ),
         ])
     };
-    let key = || args::key("Key of the hook.");
+    let key = || args::key("Key of the hook, or a service of a site as [SITE.]SERVICE.");
     let host = || {
         Arg::new("host")
             .value_name("HOST")
@@ -144,6 +144,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
 
     session::run(&global, async |session| {
         let overview = session.client.fetch_rollouts().await?;
+        let selection = selection.resolve_service(global.site.as_deref(), &overview);
         let overview = selection.filter(overview)?;
         let host = || args::text(matches, "host").unwrap_or_default();
 

@@ -8,6 +8,7 @@ use super::hooks::{HookLine, format_label, list_unregistered, name_stage};
 use super::targets::WaitTargets;
 use crate::ctl::Output;
 use crate::ctl::session::Session;
+use crate::ctl::site_names::name_keys_of;
 use crate::fleet::rollout::{Group, HookStage, ListedHost, ListedRollout, Overview, Phase};
 use crate::host::stderr;
 
@@ -34,7 +35,7 @@ impl WaitProgress {
         let seen_before = self.seen.len();
 
         let mut by_group: BTreeMap<&Group, Vec<HookLine<'_>>> = BTreeMap::new();
-        for step in steps {
+        for step in steps.into_iter().filter(|step| !step.is_routine_load()) {
             by_group.entry(step.group).or_default().push(step);
         }
         for (group, steps) in &by_group {
@@ -50,15 +51,17 @@ impl WaitProgress {
             .iter()
             .filter(|rollout| by_group.contains_key(&rollout.group))
         {
-            for text in describe_absent_followers(rollout) {
-                stuck.insert(format!("{}: {text}", describe(&rollout.group)));
-            }
+            let mut warnings = Vec::from_iter(describe_absent_followers(rollout));
             for waiters in list_waiting_hooks(rollout) {
                 self.seen.insert((rollout.group.clone(), waiters.reason()));
                 if waiters.is_stuck() {
-                    let text = waiters.describe(&SilentHosts::default());
-                    stuck.insert(format!("{}: {text}", describe(&rollout.group)));
+                    warnings.push(waiters.describe(&SilentHosts::default()));
                 }
+            }
+
+            for warning in warnings {
+                let text = name_keys_of(&rollout.group, &warning);
+                stuck.insert(format!("{}: {text}", describe(&rollout.group)));
             }
         }
         for warning in stuck.difference(&self.stuck) {

@@ -11,7 +11,7 @@ use super::{AwaitedRollouts, WaitDeadline, WaitOutcome, WaitReport, timeout_opti
 use crate::api::Api;
 use crate::client::random_key;
 use crate::ctl::session::{self, Session};
-use crate::ctl::site_names::find_service;
+use crate::ctl::site_names::{find_service, name_keys_of};
 use crate::ctl::{Exit, GlobalOptions, args};
 use crate::fleet::rollout::advice::format_resume;
 use crate::fleet::rollout::{Group, ListedRollout, Overview, RestartRequest};
@@ -48,11 +48,24 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         }
 
         let hook = args::text(matches, "hook").unwrap_or_default();
+        if let Some(site) = &global.site
+            && overview.rollouts.is_empty()
+        {
+            return Err(Exit::refused(to_line(&format!(
+                "no host of the site {site} runs a service or a hook {hook}: see etcdctl rollout status"
+            ))));
+        }
         let before = find_only_rollout(&overview, hook)?.clone();
 
-        request(session, &before.group).await?;
-        let report = Box::pin(wait(session, &before.group, overview, limit)).await?;
-        conclude(session, &before, &report)
+        let restart = async {
+            request(session, &before.group).await?;
+            let report = Box::pin(wait(session, &before.group, overview, limit)).await?;
+            conclude(session, &before, &report)
+        };
+        restart.await.map_err(|mut exit: Exit| {
+            exit.message = name_keys_of(&before.group, &exit.message);
+            exit
+        })
     })
 }
 

@@ -5,7 +5,7 @@ use clap::ArgMatches;
 use super::explain::{describe, to_line};
 use crate::api::Api;
 use crate::ctl::{Exit, args};
-use crate::fleet::rollout::{ListedRollout, Overview};
+use crate::fleet::rollout::{Group, ListedRollout, Overview};
 
 pub(super) enum RolloutSelection {
     /// The rollouts that match the key, `--api` and `--hook` on the command line.
@@ -28,6 +28,38 @@ impl RolloutSelection {
             key: labelled.or(key).map(str::to_owned),
             api: api.or(labelled.map(|_| Api::V3)),
             hook: args::text(matches, "hook").map(str::to_owned),
+        }
+    }
+
+    /// Selects a site's service if the key names one, as `SITE.SERVICE` or, in `current_site`, as `SERVICE`.
+    pub(super) fn resolve_service(self, current_site: Option<&str>, overview: &Overview) -> Self {
+        let Self::Named {
+            key: Some(name),
+            hook: None,
+            api: None,
+        } = &self
+        else {
+            return self;
+        };
+        let Some((site, service)) = name
+            .split_once('.')
+            .or(current_site.zip(Some(name.as_str())))
+        else {
+            return self;
+        };
+
+        let group = Group::of_service(site, service);
+        if !overview
+            .rollouts
+            .iter()
+            .any(|rollout| rollout.group == group)
+        {
+            return self;
+        }
+        Self::Named {
+            key: Some(group.key),
+            api: Some(group.api),
+            hook: Some(group.hook),
         }
     }
 

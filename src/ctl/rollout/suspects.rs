@@ -6,6 +6,7 @@ use tokio::time::timeout;
 
 use crate::api::Api;
 use crate::ctl::session::Session;
+use crate::ctl::site_names::{find_site, name_keys};
 use crate::ctl::terminal::diff::to_safe_line;
 use crate::fleet::history::{HistoryEntry, HistoryQuery};
 use crate::fleet::rollout::{ListedHalt, ListedRollout, Suspect};
@@ -132,6 +133,9 @@ fn describe_change(change: &HistoryEntry) -> Vec<String> {
     );
     if let Some(subject) = change.message.iter().flat_map(|text| text.lines()).next() {
         summary += &format!(": {subject}");
+    }
+    if let Some(site) = find_site(change) {
+        summary = name_keys(&site, &summary);
     }
 
     let advice = format!("to see that change: etcdctl history --show {}", change.id);

@@ -17,6 +17,7 @@ use crate::ctl::change::{
 };
 use crate::ctl::rollout::{AwaitedHooks, print_progress};
 use crate::ctl::session::{self, Session};
+use crate::ctl::site_names::name_keys_in_error;
 use crate::ctl::{Exit, GlobalOptions, Output, args};
 use crate::fleet::history::{AppliedChange, ApplyRequest};
 use crate::fleet::site::layout;
@@ -99,6 +100,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         let written = Box::pin(job.write(&session.with_secrecy(true))).await?;
         Box::pin(job.follow(session, &written)).await
     });
+    let outcome = outcome.map_err(|exit| name_keys_in_error(job.site.name(), exit));
     job.report.finish(outcome)
 }
 

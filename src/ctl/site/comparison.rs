@@ -7,6 +7,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::input::LoadedSite;
+use super::waits::add_cluster_waits;
 use crate::api::Api;
 use crate::ctl::Exit;
 use crate::ctl::rollout::explain::to_line;
@@ -78,6 +79,7 @@ pub(super) async fn compare(
             plan.notes.push(NO_UNDO.to_owned());
         }
         mark_undone_prepares(session, site.name(), &mut plan).await?;
+        add_cluster_waits(session, site.name(), &mut plan).await?;
         return Ok(Comparison {
             plan,
             wanted,

@@ -3,6 +3,7 @@
 //! - `locate` finds the site of a command, and `credentials` connects to its cluster.
 //! - `input` reads the site and its secrets, `comparison` plans against the cluster, and `print` formats the plan.
 //! - `consent` and `commit` guard an apply, and `results` reports it.
+//! - `history` and `undo` have the parts of those commands that concern a site.
 
 pub(super) mod apply;
 mod commit;
@@ -10,6 +11,7 @@ mod comparison;
 mod consent;
 mod credentials;
 mod diff;
+pub(super) mod history;
 pub(super) mod init;
 mod input;
 mod locate;
@@ -20,7 +22,9 @@ mod probe;
 pub(super) mod render;
 mod results;
 pub(super) mod select;
+pub(super) mod undo;
 mod user_data;
+mod waits;
 
 use clap::{ArgMatches, Command};
 

@@ -12,6 +12,7 @@ use super::input::{LoadedSite, allow_missing_option, secrets_option};
 use super::locate::require_site_at;
 use super::print::report_plan;
 use crate::ctl::change::ChangeReport;
+use crate::ctl::site_names::name_keys_in_error;
 use crate::ctl::terminal::diff::indent_safely;
 use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::fleet::site::layout;
@@ -72,7 +73,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             Err(Exit::different())
         }
     });
-    report.finish(outcome)
+    report.finish(outcome.map_err(|exit| name_keys_in_error(site.name(), exit)))
 }
 
 fn report_hooks(site: &LoadedSite, report: &mut ChangeReport) -> Result<(), Exit> {
@@ -83,7 +84,7 @@ fn report_hooks(site: &LoadedSite, report: &mut ChangeReport) -> Result<(), Exit
         if let Some((_, service)) = layout::parse_hook_key(key) {
             let hook: Value = serde_json::from_slice(value).unwrap_or_default();
             let yaml = serde_yaml::to_string(&hook).unwrap_or_default();
-            text += &format!("hook {key}\n{}", indent_safely(&yaml));
+            text += &format!("hook of {service}\n{}", indent_safely(&yaml));
             hooks.insert(service.to_owned(), hook);
         }
     }

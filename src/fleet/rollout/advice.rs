@@ -55,6 +55,12 @@ pub(crate) fn format_command(command: &str, operands: &[&str], options: &[(&str,
 }
 
 fn format_rollout_command(command: &str, host: Option<&str>, group: &Group) -> String {
+    if let Some(site) = group.to_site() {
+        let service = format!("{site}.{}", group.hook);
+        let operands = Vec::from_iter(host.into_iter().chain([service.as_str()]));
+        return format_command(command, &operands, &[]);
+    }
+
     let label = group.label();
     let operands = Vec::from_iter(host.into_iter().chain([label.as_str()]));
     let mut options = vec![("hook", group.hook.as_str())];

@@ -6,6 +6,8 @@
 use std::ffi::OsString;
 use std::sync::Arc;
 
+use tokio::sync::watch;
+
 use super::balancer::{Balancer, Installed};
 use super::inputs::BalancerInputs;
 use super::instances::Instances;
@@ -23,12 +25,38 @@ use crate::agent::hook::shutdown::Stage;
 impl Attempt {
     /// Follows the instances if that is due. Returns whether the recorded lists have changed.
     ///
-    /// No other command of the hook may be running, and no new content may be staged.
+    /// Neither the hook's check nor its command may be running, and no new content may be staged.
     pub(crate) async fn follow_backends(&mut self) -> bool {
+        self.follow_before(Stage::Stopping).await
+    }
+
+    /// Follows the instances until `task` has ended, and returns the task's result.
+    pub(crate) async fn follow_during<T>(&mut self, task: impl Future<Output = T>) -> T {
+        let (has_ended, mut end) = watch::channel(false);
+        let running = async {
+            let result = task.await;
+            has_ended.send_replace(true);
+            result
+        };
+        let following = async {
+            loop {
+                tokio::select! {
+                    biased;
+                    _ = end.changed() => return,
+                    () = Balancer::wait(self.balancer.as_ref()) => {}
+                }
+                // A stopping hook follows too, because its next version must wait for the task.
+                self.follow_before(Stage::Terminating).await;
+            }
+        };
+        tokio::join!(running, following).0
+    }
+
+    async fn follow_before(&mut self, last_stage: Stage) -> bool {
         let Some(instances) = self.balancer.as_mut().and_then(Balancer::take_due) else {
             return false;
         };
-        if *self.stage.borrow() >= Stage::Stopping {
+        if *self.stage.borrow() >= last_stage {
             return false;
         }
 

@@ -1,8 +1,10 @@
 //! Runs the hook's `prepare`, which precedes all checks, writes and withdrawals of a change.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::Guard;
@@ -37,7 +39,7 @@ impl Guard {
         let need = self.attempt.record.preparation.find_need(&command);
         let is_due = self.attempt.is_prepare_due(need).await?;
         if is_due {
-            self.attempt.execute_prepare().await?;
+            self.execute_prepare().await?;
             self.attempt.record.preparation.note_run(&command);
             self.attempt.save().await?;
         } else if need == PrepareNeed::UnlessEarlier {
@@ -61,6 +63,34 @@ impl Guard {
             return Err(ApplyError::Interrupted);
         }
         self.renew_turn(trial).await
+    }
+
+    async fn execute_prepare(&mut self) -> Result<(), ApplyError> {
+        let plan = Arc::clone(&self.attempt.plan);
+        let stage = self.attempt.stage.clone();
+        let _lock = self
+            .follow_during(lock_prepare(&plan.state, &stage))
+            .await?;
+
+        let spec = plan.to_spec(plan.hook.prepare.as_deref().unwrap_or_default());
+        let mut input = self.attempt.begin_input();
+        input.unit = unconfined::choose_unit(&plan.name, &plan.state);
+
+        // Give the commands of following another buffer, so that they leave the output alone.
+        self.print("running prepare");
+        let output = std::mem::take(&mut self.attempt.output);
+        let running = Box::pin(command::run(Arc::new(spec), input, stage));
+        let outcome = self.follow_during(running).await;
+        self.attempt.output = output;
+
+        if outcome.is_success() {
+            Ok(())
+        } else if *self.attempt.stage.borrow() >= Stage::Stopping {
+            // The failure may only mean that the host is shutting down.
+            Err(ApplyError::Interrupted)
+        } else {
+            Err(ApplyError::PrepareCommand(outcome))
+        }
     }
 
     async fn renew_turn(&mut self, trial: &mut Trial) -> Result<(), ApplyError> {
@@ -135,34 +165,18 @@ impl Attempt {
             index
         }
     }
+}
 
-    async fn execute_prepare(&self) -> Result<(), ApplyError> {
-        let _lock = self.lock_prepare().await?;
-        let plan = &self.plan;
-        let spec = plan.to_spec(plan.hook.prepare.as_deref().unwrap_or_default());
-        let mut input = self.begin_input();
-        input.unit = unconfined::choose_unit(&plan.name, &plan.state);
-
-        self.log("running prepare");
-        let outcome = Box::pin(command::run(Arc::new(spec), input, self.stage.clone())).await;
-        if outcome.is_success() {
-            Ok(())
-        } else if *self.stage.borrow() >= Stage::Stopping {
-            // The failure may only mean that the host is shutting down.
-            Err(ApplyError::Interrupted)
-        } else {
-            Err(ApplyError::PrepareCommand(outcome))
+/// Waits for the `prepare` of other hooks, because a package manager fails if another one runs.
+async fn lock_prepare(
+    state: &Path,
+    stage: &watch::Receiver<Stage>,
+) -> Result<Option<Lock>, ApplyError> {
+    while *stage.borrow() < Stage::Stopping {
+        match Lock::take(&state.with_file_name(".prepare")) {
+            Err(StateError::InUse(_)) => sleep(LOCK_EVERY).await,
+            taken => return Ok(taken.ok()),
         }
     }
-
-    /// Waits for the `prepare` of other hooks, because a package manager fails if another one runs.
-    async fn lock_prepare(&self) -> Result<Option<Lock>, ApplyError> {
-        while *self.stage.borrow() < Stage::Stopping {
-            match Lock::take(&self.plan.state.with_file_name(".prepare")) {
-                Err(StateError::InUse(_)) => sleep(LOCK_EVERY).await,
-                taken => return Ok(taken.ok()),
-            }
-        }
-        Err(ApplyError::Interrupted)
-    }
+    Err(ApplyError::Interrupted)
 }

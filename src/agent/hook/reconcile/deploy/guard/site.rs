@@ -24,6 +24,14 @@ impl Guard {
         self.observe().await;
     }
 
+    /// Awaits `task`, and follows a balancer's backends meanwhile.
+    pub(super) async fn follow_during<T>(&mut self, task: impl Future<Output = T>) -> T {
+        if self.find_following().is_none() {
+            return task.await;
+        }
+        Box::pin(self.attempt.follow_during(task)).await
+    }
+
     /// Returns the balancer, if it may follow between tasks.
     pub(super) fn find_following(&self) -> Option<&Balancer> {
         // A replaced cluster has only some of the instances, and a rollback follows by itself.

@@ -10,10 +10,12 @@ use tokio::task::JoinSet;
 
 use super::inputs::BalancerInputs;
 use super::instances::{self, Instances};
+use super::rebuild::AwaitedInstances;
 use crate::agent::hook::notify::Notify;
 use crate::agent::hook::reconcile::keys::feed::{Feed, Feeds};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
+use crate::agent::hook::reconcile::storage::site::SiteRecord;
 use crate::agent::hook::sleep_until;
 use crate::agent::hook::status::{self, Following};
 use crate::client::Client;
@@ -32,7 +34,8 @@ pub(crate) struct Balancer {
     /// The files that are in place. It applies only while the hook's command is pending.
     pub(super) installed: Installed,
     /// The last cluster in which the hook has found its own keys.
-    pub(crate) cluster: Option<String>,
+    pub(super) cluster: Option<String>,
+    awaited: Option<AwaitedInstances>,
     instances: watch::Receiver<Option<Instances>>,
     /// The time at which to follow even if the instances have not changed.
     due_at: Option<Instant>,
@@ -101,6 +104,7 @@ impl Balancer {
             passed: passed.map(Arc::new),
             installed: Installed::Unusable,
             cluster: record.cluster.clone(),
+            awaited: None,
             instances: receiver,
             due_at: None,
             failures: 0,
@@ -125,6 +129,38 @@ impl Balancer {
 
         self.due_at = None;
         self.instances.borrow_and_update().clone()
+    }
+
+    /// Adds the recorded instances that may yet appear in a rebuilt cluster.
+    pub(super) fn add_awaited(&mut self, instances: &mut Instances, record: &mut SiteRecord) {
+        let Some(cluster) = &instances.cluster else {
+            return;
+        };
+
+        if record
+            .cluster
+            .as_ref()
+            .is_some_and(|known| known != cluster)
+        {
+            let now = Instant::now();
+            let awaited = self
+                .awaited
+                .get_or_insert_with(|| AwaitedInstances::new(record.backends.clone(), now));
+            if awaited.add_to(&mut instances.lists, now) {
+                self.due_at = Some(awaited.deadline);
+                return;
+            }
+        }
+        self.awaited = None;
+        record.cluster = Some(cluster.clone());
+    }
+
+    /// Records the cluster in which the hook has found its own keys.
+    pub(crate) fn accept_cluster(&mut self, cluster: Option<&String>) {
+        if self.cluster.as_ref() != cluster {
+            self.cluster = cluster.cloned();
+            self.due_at = Some(Instant::now());
+        }
     }
 
     /// Waits until `balancer` has to follow, and forever if there is none.

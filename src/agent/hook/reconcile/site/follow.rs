@@ -53,7 +53,7 @@ impl Attempt {
     }
 
     async fn follow_before(&mut self, last_stage: Stage) -> bool {
-        let Some(instances) = self.balancer.as_mut().and_then(Balancer::take_due) else {
+        let Some(mut instances) = self.balancer.as_mut().and_then(Balancer::take_due) else {
             return false;
         };
         if *self.stage.borrow() >= last_stage {
@@ -61,7 +61,7 @@ impl Attempt {
         }
 
         let before = self.record.clone();
-        let result = Box::pin(self.follow(&instances)).await;
+        let result = Box::pin(self.follow(&mut instances)).await;
         if let Err(error) = &result {
             self.log(&format!("cannot follow the backends: {error}"));
         }
@@ -112,8 +112,8 @@ impl Attempt {
     }
 
     /// Returns whether the service now uses `instances`.
-    async fn follow(&mut self, instances: &Instances) -> Result<bool, ApplyError> {
-        let Some(balancer) = &self.balancer else {
+    async fn follow(&mut self, instances: &mut Instances) -> Result<bool, ApplyError> {
+        let Some(balancer) = &mut self.balancer else {
             return Ok(false);
         };
         if instances.is_partial {
@@ -128,6 +128,7 @@ impl Attempt {
             let reason = "the cluster was replaced; apply the site";
             return Err(ApplyError::Postponed(reason.to_owned()));
         }
+        balancer.add_awaited(instances, &mut self.record.site);
 
         let mut services = self.plan.hook.backends().to_vec();
         if let Some(passed) = &balancer.passed {

@@ -12,6 +12,7 @@
 //! - `inputs` keeps and renders those inputs.
 //! - `instances` watches the announcements.
 //! - `balancer` has the state of following, and `follow` has its steps.
+//! - `rebuild` keeps the instances that have yet to appear in a new cluster.
 //! - `leaving` follows while a removed balancer waits for its retirement.
 
 mod announcer;
@@ -23,3 +24,4 @@ pub(super) mod leaving;
 pub(super) mod modes;
 mod overwrite;
 mod passed;
+mod rebuild;

@@ -17,6 +17,8 @@ pub(crate) struct SiteRecord {
     pub(crate) announcer: Option<AnnouncerUnit>,
     /// The instances with which all files are rendered. Only following changes them.
     pub(crate) backends: BackendLists,
+    /// The cluster in which all of `backends` were announced.
+    pub(crate) cluster: Option<String>,
     /// The digest of `NAME.inputs`, if the last good files list instances.
     pub(crate) inputs: Option<String>,
     /// Whether the service has yet to load the instances that its files list.
@@ -50,7 +52,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_read_and_written_whole() {
-        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"backends":{"shop":{"h2":"10.0.0.2:8000"}},"inputs":"cd","owes_reload":true}"#;
+        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true}"#;
         let record: SiteRecord = serde_json::from_str(stored).expect("a record");
         assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
 

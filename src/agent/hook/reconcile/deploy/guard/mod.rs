@@ -250,7 +250,7 @@ impl Guard {
         if !self.is_held
             && let Some(balancer) = &mut self.attempt.balancer
         {
-            balancer.cluster.clone_from(&latest.removals.cluster);
+            balancer.accept_cluster(latest.removals.cluster.as_ref());
         }
 
         let deferred = self.turn.deferred.take();

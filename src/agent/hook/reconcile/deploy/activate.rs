@@ -31,6 +31,9 @@ use crate::fleet::rollout::{Group, Request, Response, TurnTerms};
 /// The timeout for a single run of `verify` that probes whether the service is up.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The time after which a site's announcer ends a health check: a third of its TTL.
+const HEALTH_TIMEOUT: Duration = Duration::from_millis(3300);
+
 /// The retry interval for taking the host-wide lock that keeps the commands of different rollouts
 /// from overlapping.
 const LOCK_EVERY: Duration = Duration::from_millis(50);
@@ -368,6 +371,17 @@ impl Attempt {
     /// Waits up to one polling interval for the command or `verify` to end, and passes its outcome
     /// to the turn's state machine.
     async fn wait_for_process(&self, activation: &mut Activation) {
+        // A health check that is too slow for the announcer must not pass here either.
+        let has_announcer = self
+            .plan
+            .hook
+            .site
+            .as_ref()
+            .is_some_and(|site| site.unit.is_some());
+        if has_announcer && activation.turn.phase() == TurnPhase::Verifying {
+            activation.process.enforce(HEALTH_TIMEOUT);
+        }
+
         let shutdown = *self.stage.borrow();
         let Some(outcome) = activation.process.wait(shutdown).await else {
             return;
@@ -383,7 +397,8 @@ impl Attempt {
 
         // Do not let a timeout overwrite an earlier failure, because the earlier output is more
         // informative.
-        if activation.failure.is_none() || !matches!(outcome, Outcome::TimedOut(_)) {
+        let is_too_slow = has_announcer && outcome == Outcome::TimedOut(HEALTH_TIMEOUT);
+        if activation.failure.is_none() || is_too_slow || !matches!(outcome, Outcome::TimedOut(_)) {
             activation.failure = Some((outcome, self.output.take()));
         }
 

@@ -9,6 +9,7 @@ use crate::agent::services::{LocalService, to_unit};
 use crate::agent::unit::UnitState;
 use crate::fleet::report::{CUT_OFF, Item, NOT_RUNNING, WITHDRAWN};
 use crate::fleet::rollout::matches_service_name;
+use crate::fleet::site::layout::parse_instance_key;
 
 /// The time that an announcer gets to send its first status, or to notice that the hook has
 /// released its service. After that, the announcer is taken to be one that cannot report, or that
@@ -85,9 +86,11 @@ impl ArrivalWatch {
 
     fn rate(&self, item: &Item) -> Option<Arrival> {
         // A failing check is normal for a role that another host has. So insist on a passing check
-        // only for a new instance of a service that is declared redundant.
+        // only for a new instance of a service that is declared redundant, or for a site's instance.
         let is_redundant = item.announcer.as_ref()?.redundant == Some(true);
-        let must_pass = is_redundant && !self.known_keys.contains(&item.label());
+        let is_of_site = parse_instance_key(item.key_or_name())
+            .is_some_and(|(site, service, _)| self.name == format!("{site}.{service}.service"));
+        let must_pass = is_of_site || is_redundant && !self.known_keys.contains(&item.label());
 
         let is_pending = match item.state.as_str() {
             CUT_OFF => return Some(Arrival::Disconnected),

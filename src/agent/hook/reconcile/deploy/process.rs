@@ -60,8 +60,8 @@ impl TurnProcess {
         let mut process = Self::start_command(attempt);
 
         loop {
-            if limit.is_some_and(|limit| process.started_at.elapsed() >= limit) {
-                process.time_out();
+            if let Some(limit) = limit {
+                process.enforce(limit);
             }
             let stage = *attempt.stage.borrow();
             if let Some(outcome) = process.wait(stage).await {
@@ -95,6 +95,14 @@ impl TurnProcess {
 
     pub(crate) fn is_running(&self) -> bool {
         !self.task.is_empty()
+    }
+
+    /// Terminates the process if it has run for `limit`.
+    pub(crate) fn enforce(&mut self, limit: Duration) {
+        if self.is_running() && self.started_at.elapsed() >= limit {
+            self.limit = limit;
+            self.time_out();
+        }
     }
 
     pub(crate) fn time_out(&mut self) {

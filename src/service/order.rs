@@ -160,6 +160,7 @@ fn decide(
         };
         return Ok(Clearance {
             removal_wait: departure.find_wait(&turns),
+            undone_since: departure.find_undone_since(),
             ..Clearance::default()
         });
     }

@@ -102,6 +102,9 @@ pub(crate) struct Clearance {
     pub(crate) warning: Option<String>,
     /// The number of hosts that report. Hooks in a larger fleet poll less often.
     pub(crate) hosts: u32,
+    /// The first index of the failed change whose automatic undo takes a site's service from the host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) undone_since: Option<u64>,
 }
 
 /// A state hook that some host runs, for checking the `after` of a change.

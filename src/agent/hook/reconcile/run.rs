@@ -345,8 +345,8 @@ impl Run {
             // Ask even for a hook without files, because its undone version may have had some.
             if owned::depends_on_undo(&plan, &prepared) {
                 // Without an answer, keep the files. They are then named as leftovers.
-                let asking = Box::pin(undo::find_in_keys(&renderer.client, &plan, prepared.index));
-                prepared.removals.undone_since = asking.await.unwrap_or_default();
+                let asking = Box::pin(undo::find_for_hook(&renderer.client, &plan, prepared.index));
+                prepared.removals.undone_since = asking.await;
             }
 
             if plan.has_templates() {

@@ -3,10 +3,13 @@
 //! has displaced.
 
 use super::plan::StatePlan;
+use super::storage::record::RenderRecord;
 use crate::api::Api;
-use crate::client::{Client, HistoryError};
+use crate::client::{Client, HistoryError, RecordError};
 use crate::fleet::history::{HistoryEntry, HistoryQuery};
-use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome};
+use crate::fleet::rollout::order::{OrderQuery, RetirementQuery};
+use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome, KeyScope};
+use crate::fleet::site::layout;
 
 /// Fetches the last recorded change at or below `key`.
 pub(in crate::agent::hook) async fn fetch_last_change(
@@ -60,8 +63,42 @@ pub(in crate::agent::hook) async fn find_undone_since(
     Ok(Some(changes.get(1).map_or(0, |earlier| earlier.index) + 1))
 }
 
+/// Returns what [`find_undone_since`] would for the change that has taken a site's service from
+/// this host. A member decides, because the host may no longer read the service's history.
+pub(in crate::agent::hook) async fn find_undone_in_site(
+    client: &Client,
+    site: &str,
+    service: &str,
+) -> Result<Option<u64>, RecordError> {
+    let query = OrderQuery {
+        hook: service.to_owned(),
+        scope: KeyScope {
+            api: Api::V2,
+            keys: vec![layout::service_prefix(site, service)],
+            recursive: false,
+        },
+        has_removals: true,
+        retirement: Some(RetirementQuery::default()),
+        ..OrderQuery::default()
+    };
+    Ok(Box::pin(client.fetch_clearance(&query)).await?.undone_since)
+}
+
+/// Returns the index from which a running hook's changes are undone, if the cluster confirms one.
+pub(super) async fn find_for_hook(client: &Client, plan: &StatePlan, index: u64) -> Option<u64> {
+    // The undo of an adoption brings a hand-written hook back without touching its keys.
+    if plan.hook.site.is_none()
+        && let Some(passed) = RenderRecord::peek(&plan.state).hook
+        && passed.target.is_some()
+        && let Some((site, service)) = layout::parse_hook_key(&passed.key)
+    {
+        return find_undone_in_site(client, site, service).await.ok()?;
+    }
+    find_in_keys(client, plan, index).await.ok()?
+}
+
 /// Calls [`find_undone_since`] for the last change of a running hook's keys or definition.
-pub(super) async fn find_in_keys(
+async fn find_in_keys(
     client: &Client,
     plan: &StatePlan,
     index: u64,

@@ -21,7 +21,9 @@ use crate::agent::hook::event::state::StateError;
 use crate::agent::hook::notify::Notify;
 use crate::agent::hook::plan::{HookPlan, PlanError};
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
-use crate::agent::hook::reconcile::{ApplyError, Retirement, fetch_last_change, find_undone_since};
+use crate::agent::hook::reconcile::{
+    ApplyError, Retirement, fetch_last_change, find_undone_in_site, find_undone_since,
+};
 use crate::agent::hook::schema::file::{Hook, KeySource};
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::status::{self, HookStatus};
@@ -221,7 +223,7 @@ impl RemovalTask {
     /// Retires the hook. `begun` has the units of an earlier attempt that has changed the host.
     async fn retire(
         &mut self,
-        undone_since: Option<u64>,
+        mut undone_since: Option<u64>,
         begun: Option<Vec<String>>,
     ) -> Result<(), RemovalError> {
         let find_condition = |name: &str| self.notify.find_condition(name);
@@ -232,6 +234,12 @@ impl RemovalTask {
 
         if self.retirement.is_none() {
             self.check_fleet_order().await?;
+            if let (Some(site), None) = (self.hook.site_name(), &begun) {
+                let asking = find_undone_in_site(&self.client, site, &self.name);
+                undone_since = asking.await.map_err(RemovalError::Order)?;
+                self.note.state = State::retiring(undone_since);
+            }
+
             self.stop_following().await;
             self.retirement = self.open(undone_since)?;
             self.show_start();
@@ -375,7 +383,7 @@ impl RemovalTask {
         hook.once = true;
         hook.prepare = None;
         hook.retire_command.clone_from(&self.hook.retire_command);
-        hook.prunes = undone_since.is_none();
+        hook.prunes = undone_since.is_none() || hook.site.is_some();
 
         let plan = HookPlan::new(&self.name, &hook, &self.note.directory, &self.state)?;
         let HookPlan::State(plan) = plan else {

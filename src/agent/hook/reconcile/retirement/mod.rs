@@ -225,7 +225,7 @@ impl Retirement {
         stopped: &[String],
     ) -> Result<Option<Arc<CommandSpec>>, ApplyError> {
         self.missed_reload = None;
-        if self.prunes_only_announcers() {
+        if self.changes_only_announcers() {
             return Ok(None);
         }
         if let Some(words) = &self.plan.hook.retire_command {
@@ -261,6 +261,9 @@ impl Retirement {
 
             if has_property(unit, "CanReload=yes").await? {
                 reloaded.push(unit.as_str());
+                if self.plan.hook.site.is_some() && self.plan.withholds() {
+                    self.missed_reload = Some(format!("{unit} needs a restart"));
+                }
             } else {
                 self.missed_reload = Some(format!("{unit} cannot reload"));
             }
@@ -274,32 +277,24 @@ impl Retirement {
     }
 
     /// Returns whether a site's service keeps all of its own files, as after an adoption or a rename.
-    fn prunes_only_announcers(&self) -> bool {
+    fn changes_only_announcers(&self) -> bool {
         if self.plan.hook.site.is_none() {
             return false;
         }
-        let pruned = owned::list_prunable(&self.plan, &self.target);
-        !pruned.is_empty() && pruned.iter().all(|path| is_announcer_path(path))
+        let mut changed = owned::list_prunable(&self.plan, &self.target);
+        changed.extend(owned::list_restorable(&self.plan, &self.target));
+        !changed.is_empty() && changed.iter().all(|path| is_announcer_path(path))
     }
 
     /// Runs a reload, and waits until a balancer has loaded or rejected its configuration.
     async fn run_reload(&mut self, spec: Arc<CommandSpec>) -> Result<(), ApplyError> {
-        let limit = spec.timeout;
         Arc::make_mut(&mut self.attempt.plan).spec = spec;
 
-        let mut process = TurnProcess::start_command(&self.attempt);
-        loop {
-            if limit.is_some_and(|limit| process.started_at.elapsed() >= limit) {
-                process.time_out();
-            }
-
-            let stage = *self.attempt.stage.borrow();
-            match process.wait(stage).await {
-                Some(outcome) if outcome.is_success() => return Ok(()),
-                Some(outcome) => return Err(ApplyError::Command("the reload".to_owned(), outcome)),
-                None => {}
-            }
+        let outcome = TurnProcess::run_command(&self.attempt).await;
+        if outcome.is_success() {
+            return Ok(());
         }
+        Err(ApplyError::Command("the reload".to_owned(), outcome))
     }
 }
 

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 use super::hooks::FleetHooks;
 use super::sites::{find_last_changes, to_load};
 use crate::access::site_layout as layout;
-use crate::fleet::rollout::coordinator::{ChangeHistory, Placement, Queue};
+use crate::fleet::rollout::coordinator::{ChangeHistory, KeyChange, Placement, Queue};
 use crate::fleet::rollout::order::{OrderGraph, OrderWait};
-use crate::fleet::rollout::{Cause, Group, HookStage};
+use crate::fleet::rollout::{AutomaticUndo, Cause, ChangeOutcome, Group, HookStage};
 
 /// The number of recent changes that are searched for the one that has moved the service.
 const CHANGES_MAX: usize = 1024;
@@ -50,9 +50,23 @@ impl<'a> Departure<'a> {
         }
     }
 
+    /// Returns the first index of a failed change, if its automatic undo has taken the service away.
+    pub(crate) fn find_undone_since(&self) -> Option<u64> {
+        let (undo, _) = self.find_move()?;
+        let failed = self.fleet.state.changes.get(&undo.undoes?)?;
+        if let ChangeOutcome::Failed {
+            undo: AutomaticUndo::Done,
+            ..
+        } = failed.outcome
+        {
+            return Some(failed.since + 1);
+        }
+        None
+    }
+
     fn check_new_hosts(&self, keepers: &BTreeSet<String>) -> Option<OrderWait> {
         let Self { site, service, .. } = *self;
-        let (since, new_hosts) = self.find_move()?;
+        let (KeyChange { since, .. }, new_hosts) = self.find_move()?;
         let group = Group::of_service(site, service);
         let load = to_load(site, service);
 
@@ -80,9 +94,8 @@ impl<'a> Departure<'a> {
         waits.max_by_key(|wait| wait.is_stuck)
     }
 
-    /// Finds the change that has taken the service from the host. Returns the store index before
-    /// that change, and the hosts that have gained the service by it.
-    fn find_move(&self) -> Option<(u64, BTreeSet<String>)> {
+    /// Returns the change that has taken the service from the host, and the hosts that have gained it.
+    fn find_move(&self) -> Option<(KeyChange, BTreeSet<String>)> {
         let key = layout::assignments_key(self.site);
         let recent = self.history.list_changes(0).take(CHANGES_MAX);
 
@@ -91,7 +104,7 @@ impl<'a> Departure<'a> {
             moves.retain(|moved| moved.site == self.site && moved.service == self.service);
             if moves.iter().any(|moved| moved.host == self.host) {
                 let gains = moves.into_iter().filter(|moved| moved.is_gain);
-                return Some((change.since, gains.map(|moved| moved.host).collect()));
+                return Some((change, gains.map(|moved| moved.host).collect()));
             }
         }
         None
@@ -164,7 +177,7 @@ impl<'a> Departure<'a> {
 
         let last_changes = find_last_changes(self.history, site, placement);
         let since = last_changes.get(&group.hook).copied();
-        let since = since.or_else(|| self.find_move().map(|(since, _)| since));
+        let since = since.or_else(|| self.find_move().map(|(change, _)| change.since));
         let stage = self.fleet.find(group, host).rate(since.unwrap_or(0)).stage;
         let reason = format!(
             "{} on {host} still lists the backends of {service}",

@@ -74,8 +74,11 @@ impl HookReports {
             return false;
         };
 
-        let has_hook =
-            |report: &ReportedHooks| !report.is_silent && report.hook_keys.contains_key(service);
+        // Compare the key, because a hand-written hook of the same name may have returned.
+        let hook_key = site_layout::hook_key(site, service);
+        let has_hook = |report: &ReportedHooks| {
+            !report.is_silent && report.hook_keys.get(service) == Some(&hook_key)
+        };
         self.sites
             .get(site)
             .is_some_and(|placement| placement.excludes(service, host))

@@ -428,6 +428,7 @@ impl Attempt {
         }
 
         let before = self.record.clone();
+        Box::pin(self.note_stopping_announcers(&change.new)).await;
         let new = self.begin_replacing(change).await;
         // On an error, undo the edits that `begin_replacing` made to `self.record`. The new files
         // were never committed, so the record must not show an unfinished change to roll back.

@@ -185,6 +185,7 @@ impl Retirement {
                 Ok(()) => {}
             }
         }
+        Box::pin(self.attempt.revive_announcers()).await?;
         Box::pin(self.attempt.finish(change)).await
     }
 

@@ -4,11 +4,13 @@ use std::path::Path;
 
 use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::agent::hook::reconcile::loading::SYSTEMD_MARKER;
-use crate::agent::hook::reconcile::output::Content;
+use crate::agent::hook::reconcile::output::{Content, NewFile};
+use crate::agent::hook::reconcile::owned_units::list_owned_units;
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
 use crate::agent::hook::reconcile::storage::site::AnnouncerUnit;
 use crate::agent::hook::schema::site::{UNIT_DIRECTORY, is_announcer_path};
+use crate::agent::unit::run_systemctl;
 use crate::fleet::site::layout::{announcer_unit, instances_prefix, parse_instance_key};
 
 impl StatePlan {
@@ -20,7 +22,9 @@ impl StatePlan {
 
     /// Returns whether the announcer has to be started, restarted or stopped.
     pub(crate) fn has_stale_announcer(&self, record: &RenderRecord) -> bool {
+        let mut stopped = record.site.stopped_announcers.iter();
         self.find_installed_announcer(record) != record.site.announcer
+            || stopped.any(|file| file.exists())
     }
 
     /// Returns the names of the services that must be announced after a change.
@@ -50,6 +54,8 @@ impl StatePlan {
 impl Attempt {
     /// Restarts the announcer if its file has changed, and stops it if the hook no longer has it.
     pub(crate) async fn load_announcer(&mut self) -> Result<(), ApplyError> {
+        Box::pin(self.revive_announcers()).await?;
+
         let installed = self.plan.find_installed_announcer(&self.record);
         if installed == self.record.site.announcer {
             return Ok(());
@@ -80,6 +86,42 @@ impl Attempt {
         }
 
         self.record.site.announcer = installed;
+        Ok(())
+    }
+
+    /// Records the announcers in use whose files `new` removes, so that an undo can start them.
+    pub(crate) async fn note_stopping_announcers(&mut self, new: &[NewFile]) {
+        for NewFile { dest, .. } in new {
+            if !self.plan.is_announcer_file(&self.record, dest)
+                || !self.plan.hook.wants_absent(dest)
+            {
+                continue;
+            }
+
+            for unit in list_owned_units(std::slice::from_ref(dest)) {
+                let is_in_use = run_systemctl(&["is-active", "--", &unit]).await.is_some()
+                    || run_systemctl(&["is-enabled", "--", &unit]).await.is_some();
+                if is_in_use {
+                    self.record.site.stopped_announcers.insert(dest.clone());
+                }
+            }
+        }
+    }
+
+    /// Starts the stopped announcers whose files a rollback or an undo has put back.
+    pub(crate) async fn revive_announcers(&mut self) -> Result<(), ApplyError> {
+        let stopped = self.record.site.stopped_announcers.iter();
+        let restored = Vec::from_iter(stopped.filter(|file| file.exists()).cloned());
+
+        for unit in list_owned_units(&restored) {
+            self.call_systemctl(&["enable", "--now", "--", &unit])
+                .await?;
+            self.log(&format!("started {unit}"));
+        }
+        self.record
+            .site
+            .stopped_announcers
+            .retain(|file| !restored.contains(file));
         Ok(())
     }
 

@@ -27,6 +27,8 @@ impl Attempt {
         site.inputs = inputs.as_ref().map(|inputs| inputs.digest.clone());
         site.backends
             .retain(|service, _| self.plan.hook.backends().contains(service));
+        site.stopped_announcers
+            .retain(|file| self.plan.hook.wants_absent(file));
         if self.plan.hook.site.is_none() {
             *site = SiteRecord::default();
         }

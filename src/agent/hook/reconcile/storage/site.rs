@@ -1,6 +1,7 @@
 //! The part of the state file that only the hook of a site uses.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,6 +16,8 @@ pub(crate) struct SiteRecord {
     /// The store index of the last change that did more than run checks, or 0.
     pub(crate) acted_at: u64,
     pub(crate) announcer: Option<AnnouncerUnit>,
+    /// The files of the hand-written announcers that `absent` has stopped.
+    pub(crate) stopped_announcers: BTreeSet<PathBuf>,
     /// The instances with which all files are rendered. Only following changes them.
     pub(crate) backends: BackendLists,
     /// The cluster in which all of `backends` were announced.
@@ -52,7 +55,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_read_and_written_whole() {
-        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true}"#;
+        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true}"#;
         let record: SiteRecord = serde_json::from_str(stored).expect("a record");
         assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
 

@@ -8,6 +8,7 @@ use super::{OwnedPath, OwnedPaths, PathState, Removals, resolve_all};
 use crate::agent::hook::reconcile::output::{Content, Rendered, directory};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
+use crate::agent::hook::schema::site::is_announcer_path;
 
 impl OwnedPaths {
     /// Returns the paths that a change to `wanted` removes.
@@ -30,7 +31,8 @@ impl OwnedPaths {
                 })
             };
             let must_stay = may_be_unreadable || removals.is_deferred && can_wait();
-            (plan.prunes() || is_undone) && !must_stay && !path.is_displacement_undone(removals)
+            let is_obsolete = plan.prunes() || is_undone || is_site_announcer(plan, dest);
+            is_obsolete && !must_stay && !path.is_displacement_undone(removals)
         });
         if dropped.is_empty() || self.has_other_history(removals, &RenderRecord::peek(&plan.state))
         {
@@ -85,4 +87,14 @@ impl OwnedPaths {
         let is_rewound = record.cluster == removals.cluster && removals.index < record.index;
         is_another || is_rewound
     }
+}
+
+/// Returns whether `dest` is the announcer that a site has started, which a returning hand-written
+/// hook removes even without `prune`.
+fn is_site_announcer(plan: &StatePlan, dest: &Path) -> bool {
+    if !is_announcer_path(dest) {
+        return false;
+    }
+    let started = RenderRecord::peek(&plan.state).site.announcer;
+    started.is_some_and(|unit| dest.ends_with(unit.name))
 }

@@ -248,12 +248,16 @@ impl RemovalTask {
         let Some(retirement) = &mut self.retirement else {
             return Ok(());
         };
+        if self.hook.site.is_some() {
+            retirement.note_remaining_files()?;
+        }
 
         // Ask again at each attempt, because another hook may have taken over a unit meanwhile.
         let stopping = retirement.find_work()?;
         let Some(units) = begun.or_else(|| stopping.clone()) else {
             // A plan takes a service that returns to a host for a new one.
             if self.hook.site.is_some() {
+                retirement.leave_paths()?;
                 retirement.forget()?;
             }
             return Ok(());

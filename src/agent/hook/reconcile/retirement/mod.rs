@@ -23,6 +23,7 @@ use super::output::Signature;
 use super::owned_units::{ANNOUNCER, has_systemd, list_owned_units, to_service};
 use super::plan::StatePlan;
 use super::rendering::prepare::{Prepared, SourceCheck};
+use super::site::replaceable::ReplaceableFiles;
 use super::storage::owned;
 use super::storage::record::RecordFile;
 use super::storage::unchecked::restore_old_files;
@@ -105,6 +106,24 @@ impl Retirement {
             plan,
             target,
         })
+    }
+
+    /// Lets a site's service replace the files that stay, if it returns and finds them unedited.
+    pub(in crate::agent::hook) fn note_remaining_files(&self) -> Result<(), ApplyError> {
+        let noted = ReplaceableFiles::update(&self.plan.state, |files| {
+            files.end_prepare();
+            files.retired.extend(self.attempt.record.files.clone());
+        });
+        noted.map_err(ApplyError::Write)
+    }
+
+    /// Gives up the hook's paths, if there is no work that would do so.
+    pub(in crate::agent::hook) fn leave_paths(&self) -> Result<(), ApplyError> {
+        let left = owned::OwnedPaths::update(&self.plan, |paths| {
+            paths.begin(&self.plan, &self.attempt.record, &[], &self.target.removals);
+            paths.finish();
+        });
+        left.map(drop).map_err(ApplyError::Write)
     }
 
     /// Lists the units to stop. Returns `None` if no file is to change, as after a rename.

@@ -1,7 +1,7 @@
 //! What the hook of a site does beyond an ordinary hook.
 //!
 //! - `announcer` starts and stops the service's announcer, without restarting the service.
-//! - `overwrite` protects the files that no hook has written.
+//! - `overwrite` protects the files that no hook has written, and `replaceable` has the exceptions.
 //! - `modes` applies `default-mode`.
 //! - `passed` records a successful change.
 //!
@@ -25,3 +25,4 @@ pub(super) mod modes;
 mod overwrite;
 mod passed;
 mod rebuild;
+pub(super) mod replaceable;

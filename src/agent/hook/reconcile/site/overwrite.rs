@@ -1,25 +1,17 @@
 //! Keeps a site from replacing a differing file that no hook has written.
-//!
-//! `prepare` may install a package with its default files. So `NAME.vacant` lists the paths that
-//! were missing before `prepare` ran. It outlasts a failure and a retirement, as the package does.
 
-use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
-use serde::{Deserialize, Serialize};
 use similar::TextDiff;
 
+use super::replaceable::ReplaceableFiles;
 use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Attempt, in_thread};
 use crate::agent::hook::reconcile::output::{self, Content, Rendered, WriteError};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::owned::OwnedPaths;
-use crate::host::atomic_file;
-
-/// The version of the `NAME.vacant` file format.
-const FORMAT: u32 = 1;
 
 /// The size of the largest file that is compared line by line.
 const COMPARED_BYTES_MAX: u64 = 1 << 20;
@@ -30,18 +22,12 @@ const DIFF_BYTES_MAX: usize = 8 << 10;
 /// The time after which a diff need not be minimal.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The content of `NAME.vacant`.
-#[derive(Serialize, Deserialize)]
-struct VacantPaths {
-    format: u32,
-    paths: BTreeSet<PathBuf>,
-}
-
 impl Attempt {
     /// Fails with [`ApplyError::Foreign`] if writing `paths` needs `overwrite`.
     pub(crate) async fn refuse_overwrite(
         &self,
         mut paths: Vec<Rendered>,
+        precedes_prepare: bool,
     ) -> Result<(), ApplyError> {
         if self
             .plan
@@ -61,32 +47,32 @@ impl Attempt {
         }
 
         let plan = Arc::clone(&self.plan);
-        let must_prepare = plan.must_prepare(&self.record);
-        match in_thread(move || find_refusal(&plan, &paths, must_prepare)).await? {
+        match in_thread(move || find_refusal(&plan, &paths, precedes_prepare)).await? {
             Some(refusal) => Err(refusal),
             None => Ok(()),
         }
     }
-}
 
-/// Forgets the vacant paths that the hook has now written.
-pub(super) fn forget_vacant(plan: &StatePlan) -> Result<(), WriteError> {
-    let mut vacant = load_vacant(plan);
-    vacant.retain(|dest| plan.find_item(dest).is_none());
-    save_vacant(plan, vacant)
+    /// Records the files that `prepare` has installed, even if it has failed.
+    pub(crate) async fn note_prepared_files(&self) -> Result<(), ApplyError> {
+        if self.plan.hook.site.is_none() {
+            return Ok(());
+        }
+        let state = self.plan.state.clone();
+        in_thread(move || ReplaceableFiles::update(&state, ReplaceableFiles::end_prepare)).await
+    }
 }
 
 fn find_refusal(
     plan: &StatePlan,
     paths: &[Rendered],
-    must_prepare: bool,
+    precedes_prepare: bool,
 ) -> Result<Option<ApplyError>, WriteError> {
-    let mut vacant = load_vacant(plan);
-    let (mut refused, missing): (Vec<&Rendered>, Vec<&Rendered>) =
+    let replaceable = ReplaceableFiles::load(&plan.state);
+    let (vacant, refused): (Vec<&Rendered>, Vec<&Rendered>) =
         OwnedPaths::select_foreign(&plan.state, paths)
             .into_iter()
-            .partition(|path| path.dest.symlink_metadata().is_ok());
-    refused.retain(|path| !vacant.contains(&path.dest) && !path.is_in_place());
+            .partition(|path| replaceable.allows(&path.dest) || path.is_in_place());
 
     if let Some(first) = refused.first() {
         return Ok(Some(ApplyError::Foreign {
@@ -94,9 +80,12 @@ fn find_refusal(
             diff: describe_all(&refused),
         }));
     }
-    if must_prepare {
-        vacant.extend(missing.iter().map(|path| path.dest.clone()));
-        save_vacant(plan, vacant)?;
+    if precedes_prepare {
+        ReplaceableFiles::update(&plan.state, |files| {
+            files
+                .vacant
+                .extend(vacant.iter().map(|path| path.dest.clone()));
+        })?;
     }
     Ok(None)
 }
@@ -149,50 +138,9 @@ fn to_text(content: &Content) -> Option<String> {
     }
 }
 
-/// Reads the vacant paths. An unusable file counts as empty, which allows nothing.
-fn load_vacant(plan: &StatePlan) -> BTreeSet<PathBuf> {
-    parse_vacant(&fs::read(to_path(plan)).unwrap_or_default())
-}
-
-fn parse_vacant(bytes: &[u8]) -> BTreeSet<PathBuf> {
-    match serde_json::from_slice::<VacantPaths>(bytes) {
-        Ok(stored) if stored.format == FORMAT => stored.paths,
-        Ok(_) | Err(_) => BTreeSet::new(),
-    }
-}
-
-fn save_vacant(plan: &StatePlan, paths: BTreeSet<PathBuf>) -> Result<(), WriteError> {
-    if paths == load_vacant(plan) {
-        return Ok(());
-    }
-
-    let path = to_path(plan);
-    let write = || -> io::Result<()> {
-        if paths.is_empty() {
-            return atomic_file::remove_if_exists(&path);
-        }
-        let bytes = serde_json::to_vec(&VacantPaths {
-            format: FORMAT,
-            paths,
-        })?;
-        atomic_file::write(&path, &bytes, atomic_file::PRIVATE).map(drop)
-    };
-    write().map_err(|error| WriteError::new(&path, error))
-}
-
-fn to_path(plan: &StatePlan) -> PathBuf {
-    plan.state.with_extension("vacant")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn format_1_is_read_and_a_later_one_allows_nothing() {
-        assert!(parse_vacant(br#"{"format":1,"paths":["/etc/a"]}"#).contains(Path::new("/etc/a")));
-        assert!(parse_vacant(br#"{"format":2,"paths":["/etc/a"]}"#).is_empty());
-    }
 
     #[test]
     fn the_diff_leads_from_the_host_to_the_site() {

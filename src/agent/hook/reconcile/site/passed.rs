@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::balancer::Installed;
 use super::inputs::BalancerInputs;
-use super::overwrite::forget_vacant;
 use crate::agent::hook::reconcile::deploy::apply::{Attempt, in_thread};
 use crate::agent::hook::reconcile::storage::site::SiteRecord;
 
@@ -38,10 +37,7 @@ impl Attempt {
         }
 
         let plan = Arc::clone(&self.plan);
-        let saving = in_thread(move || {
-            BalancerInputs::save(&plan, inputs.as_deref())?;
-            forget_vacant(&plan)
-        });
+        let saving = in_thread(move || BalancerInputs::save(&plan, inputs.as_deref()));
         if let Err(error) = saving.await {
             self.log(&format!("warning: {error}"));
         }

@@ -56,7 +56,7 @@ impl Guard {
                 self.attempt.follow_backends().await;
             }
             self.refresh_edit().await?;
-            self.refuse_overwrite().await?;
+            self.refuse_overwrite(step).await?;
         }
         Ok(())
     }
@@ -80,14 +80,14 @@ impl Guard {
         }
     }
 
-    async fn refuse_overwrite(&self) -> Result<(), ApplyError> {
+    async fn refuse_overwrite(&self, step: Step) -> Result<(), ApplyError> {
         let files = self
             .prepared
             .as_ref()
             .and_then(|prepared| prepared.files.clone().ok());
         let result = self
             .attempt
-            .refuse_overwrite(files.unwrap_or_default())
+            .refuse_overwrite(files.unwrap_or_default(), step == Step::Prepare)
             .await;
 
         // The undo may remove this hook, so the status of the hooks' source keeps the difference.

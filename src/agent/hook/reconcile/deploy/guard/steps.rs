@@ -79,7 +79,10 @@ impl Guard {
             Step::ProbeBefore | Step::ProbeInterrupted => {
                 trial.findings.passes = attempt.probe_service().await
             }
-            Step::Prepare => Box::pin(self.run_prepare(trial)).await?,
+            Step::Prepare => {
+                let result = Box::pin(self.run_prepare(trial)).await;
+                result.and(self.attempt.note_prepared_files().await)?;
+            }
             Step::Stage => work.staged = Some(self.stage(trial).await?),
             Step::KeepGoodFiles => {
                 let proven = trial.terms.proven.as_deref();

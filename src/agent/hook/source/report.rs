@@ -3,6 +3,7 @@
 use super::KeyHooks;
 use super::loader::{Loader, NOT_APPLIED};
 use crate::agent::hook::notify::Notify;
+use crate::agent::hook::reconcile::storage::refusal::Refusal;
 use crate::agent::hook::schema::directory::HookDirectory;
 use crate::agent::hook::schema::opt_in::OptIn;
 use crate::agent::hook::{hold, status};
@@ -52,6 +53,9 @@ impl KeyHooks {
                 (None, Some(site)) => self.site.snapshot.as_ref().map(|_| site.index),
                 _ => self.prefixes.snapshot.as_ref().map(|_| source.index),
             };
+            if before.site.is_none() && source.site.is_some() {
+                status.refused_diff = Refusal::load(&self.site.file).map(|refusal| refusal.diff);
+            }
             status.hooks_from = Some(source);
             status.notices.warnings = leftovers.to_vec();
             status.notices.warnings.extend(self.list_site_warnings());

@@ -7,6 +7,7 @@
 //! - `lineage` chooses the version that a rollback restores.
 //! - `owned` records which paths the hook has created, and decides which to prune.
 //! - `claim` prevents two hooks from writing the same file.
+//! - `refusal` keeps the difference of a file that a site may not overwrite.
 //! - `drift` detects edits by other programs.
 
 pub(crate) mod backup;
@@ -17,6 +18,7 @@ pub(crate) mod lineage;
 pub(crate) mod origin;
 pub(crate) mod owned;
 pub(crate) mod record;
+pub(crate) mod refusal;
 pub(crate) mod registration;
 pub(crate) mod site;
 pub(crate) mod unchecked;

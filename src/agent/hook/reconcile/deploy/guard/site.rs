@@ -4,6 +4,7 @@ use super::Guard;
 use crate::agent::hook::reconcile::deploy::apply::ApplyError;
 use crate::agent::hook::reconcile::rendering::prepare::PrepareError;
 use crate::agent::hook::reconcile::site::balancer::{Balancer, Installed};
+use crate::agent::hook::reconcile::storage::refusal::Refusal;
 use crate::agent::rollout::deployer::Step;
 use crate::fleet::hook_keys::SOURCE_NAME;
 
@@ -90,13 +91,30 @@ impl Guard {
             .refuse_overwrite(files.unwrap_or_default(), step == Step::Prepare)
             .await;
 
-        // The undo may remove this hook, so the status of the hooks' source keeps the difference.
-        if let Err(ApplyError::Foreign { diff, .. }) = &result {
-            self.notify.update(SOURCE_NAME, |status| {
-                status.refused_diff = Some(diff.clone())
-            });
-            self.notify.report_soon();
+        if let Err(ApplyError::Foreign { path, diff }) = &result {
+            let saved = Refusal::save(&self.attempt.plan.state, path, diff);
+            self.publish_refusal(Some(diff.clone()), saved);
         }
         result
+    }
+
+    /// Forgets the last refusal if the hook has now passed with its path.
+    pub(super) fn forget_refusal(&self) {
+        let plan = &self.attempt.plan;
+        if plan.hook.site.is_some()
+            && let Some(refusal) = Refusal::load(&plan.state)
+            && plan.find_item(&refusal.path).is_some()
+        {
+            self.publish_refusal(None, Refusal::remove(&plan.state));
+        }
+    }
+
+    fn publish_refusal(&self, diff: Option<String>, saved: std::io::Result<()>) {
+        if let Err(error) = saved {
+            self.print(&format!("warning: cannot update the saved diff: {error}"));
+        }
+        self.notify
+            .update(SOURCE_NAME, |status| status.refused_diff = diff);
+        self.notify.report_soon();
     }
 }

@@ -48,6 +48,7 @@ impl Guard {
         let result = match result {
             Ok(()) => {
                 self.keep_passed(Some(digest));
+                self.forget_refusal();
                 self.turn.has_only_checked =
                     self.attempt.plan.hook.site.is_some() && trial.kind == TrialKind::Checks;
                 self.update(|status| {

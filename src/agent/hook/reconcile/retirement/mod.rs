@@ -112,7 +112,10 @@ impl Retirement {
     pub(in crate::agent::hook) fn note_remaining_files(&self) -> Result<(), ApplyError> {
         let noted = ReplaceableFiles::update(&self.plan.state, |files| {
             files.end_prepare();
-            files.retired.extend(self.attempt.record.files.clone());
+            // After the rollback of a first version, the record has the host's own files.
+            if !self.attempt.record.has_never_passed() {
+                files.retired.extend(self.attempt.record.files.clone());
+            }
         });
         noted.map_err(ApplyError::Write)
     }

@@ -10,6 +10,8 @@ use crate::access::{Need, Permissions};
 use crate::cluster::join_token::ShortId;
 use crate::fleet::rollout::coordinator::ChangeHistory;
 use crate::fleet::site::layout;
+use crate::store::audit::codec::{decode_record, encode_record};
+use crate::store::audit::log::AuditLog;
 
 const ASSIGNMENTS: &str = "/sites/live/inventory/assignments";
 const SECRET: &str = "/sites/live/secrets/shop/password";
@@ -250,4 +252,59 @@ fn the_first_host_is_stored_with_its_change() {
         let change = site.load_copy().find_change(id).expect("recorded");
         assert_eq!(change.first.as_deref(), Some("h1"));
     }
+}
+
+#[test]
+fn an_apply_with_a_first_host_keeps_its_bytes() {
+    let stored = include_bytes!("../../../../tests/data/cluster-version-7/apply-first.command");
+    let encoded = codec::encode_history_command(&HistoryCommand {
+        token: [7, 1],
+        caller: Principal::Root,
+        order: HistoryOperation::Apply(ApplyRequest {
+            wanted: WantedKeys {
+                api: Api::V2,
+                prefixes: vec!["/t".to_owned()],
+                keys: vec![("/t/a".to_owned(), "x".into())],
+                file: "site.yaml".to_owned(),
+                hook_prefixes: Vec::new(),
+            },
+            message: "why".to_owned(),
+            undo_on_failure: true,
+            first: Some("h1".to_owned()),
+            after: Some(300),
+            ..ApplyRequest::default()
+        }),
+    });
+    assert_eq!(encoded.to_vec(), stored.to_vec());
+
+    let mut site = Site::at(ClusterVersion::V7, Api::V2);
+    site.send(stored);
+    let applied = site.store.find_order_result([7, 1]).expect("applied");
+    let change = site.store.find_change(applied.id.expect("a change"));
+    assert_eq!(change.expect("recorded").first.as_deref(), Some("h1"));
+}
+
+#[test]
+fn a_change_with_a_first_host_keeps_its_bytes() {
+    let stored = Bytes::from_static(include_bytes!(
+        "../../../../tests/data/cluster-version-7/first.change"
+    ));
+    let record = decode_record(&stored).expect("valid");
+
+    assert_eq!(record.first.as_deref(), Some("h1"));
+    assert_eq!(record.since, Some(8));
+    assert!(record.proven_before.is_empty());
+    assert_eq!(encode_record(&record), stored);
+}
+
+#[test]
+fn a_head_with_applied_sites_keeps_its_bytes() {
+    let stored = Bytes::from_static(include_bytes!(
+        "../../../../tests/data/cluster-version-7/sites.head"
+    ));
+    let mut log = AuditLog::default();
+    log.read_image_record(&stored, true).expect("valid");
+
+    assert_eq!(Vec::from_iter(&log.head.deliberate_sites), ["live", "test"]);
+    assert_eq!(log.to_image(), [stored]);
 }

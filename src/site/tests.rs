@@ -65,6 +65,30 @@ fn the_hooks_of_the_example_never_change() {
 }
 
 #[test]
+fn the_stored_form_of_variables_never_changes() {
+    let compiled = compile_example(&[
+        (SHOP, "restart: shop\nport: 8000\nsecrets: [password]"),
+        (
+            PAGE,
+            "{{ title }} {{ kinds }} {{ password }} {{ group_names }}",
+        ),
+        (
+            "services/shop/defaults.yml",
+            "kinds: [null, yes, 8, 1.5, 2020-01-02, {z: a, 1: !unsafe '{{ b }}'}]",
+        ),
+        ("services/shop/vars.yml", "title: shop {{ version }}"),
+        ("host_vars/h3.yml", "version: 1.4.0"),
+    ]);
+
+    let frozen = include_str!("../../tests/data/site/shop.vars.json").trim_end();
+    let stored = &compiled.keys["/sites/production/services/shop/vars"];
+    assert_eq!(String::from_utf8_lossy(stored), frozen);
+
+    let read = SiteVars::from_json(frozen.as_bytes()).expect("hosts can read the file");
+    assert_eq!(read.to_json(), frozen);
+}
+
+#[test]
 fn hosts_can_parse_each_kind_of_service() {
     for settings in [
         "",

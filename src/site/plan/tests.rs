@@ -130,6 +130,20 @@ impl Fleet {
 }
 
 #[test]
+fn the_stored_form_of_assignments_never_changes() {
+    let mut fleet = Fleet::new();
+    fleet.host("m1").has_opted_in = true;
+    fleet.edit_site("[w1, w2]", "[w2, m1, w1], role: pool");
+
+    let (_, wanted) = fleet.try_plan().expect("a valid site");
+    fleet.stored.keys = wanted.keys.into_iter().collect();
+    assert_eq!(
+        String::from_utf8_lossy(&fleet.stored.keys["/sites/live/inventory/assignments"]),
+        include_str!("../../../tests/data/site/assignments.json").trim_end()
+    );
+}
+
+#[test]
 fn a_second_plan_keeps_the_secrets_and_the_binding_of_an_absent_host() {
     let mut fleet = Fleet::new();
     fleet.status.hosts.remove("w2");

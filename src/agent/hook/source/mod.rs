@@ -15,6 +15,8 @@ mod fetcher;
 mod loader;
 mod report;
 mod selection;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

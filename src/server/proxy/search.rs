@@ -125,12 +125,8 @@ impl<'a> Search<'a> {
             reports,
             ..
         } = self.poller;
-        let replaced = self
-            .foreign
-            .iter()
-            .filter(|member| member.is_healthy() && route.members.contains(&member.address));
 
-        replaced.count() > route.members.len() / 2
+        has_replaced_majority(&self.foreign, &route.members)
             && upstream.is_managed()
             && reports.is_some_and(|reports| reports.has_site())
     }
@@ -169,5 +165,62 @@ impl<'a> Search<'a> {
             reasons: self.reasons,
             suspects_tls_mismatch: self.suspects_tls_mismatch,
         })
+    }
+}
+
+/// Returns whether healthy members of another cluster have taken most of the `known` addresses.
+fn has_replaced_majority(foreign: &[Polled], known: &[Address]) -> bool {
+    let replaced = foreign
+        .iter()
+        .filter(|member| member.is_healthy() && known.contains(&member.address));
+    replaced.count() > known.len() / 2
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn to_address(number: u8) -> Address {
+        Address::parse(&format!("http://h{number}:4001")).expect("an address")
+    }
+
+    fn to_member(number: u8) -> Polled {
+        Polled {
+            address: to_address(number),
+            cluster: "new".to_owned(),
+            listed: Vec::new(),
+            members_digest: None,
+            has_leader: true,
+            quorum: None,
+        }
+    }
+
+    #[test]
+    fn a_rebuild_replaces_more_than_half_of_the_known_members() {
+        for (size, replaced, expected) in [
+            (1, vec![1], true),
+            (2, vec![1], false),
+            (3, vec![2], false),
+            (3, vec![1, 3], true),
+            (3, vec![1, 8, 9], false),
+            (4, vec![1, 2], false),
+        ] {
+            let known = Vec::from_iter((1..=size).map(to_address));
+            let foreign = Vec::from_iter(replaced.iter().copied().map(to_member));
+            assert_eq!(
+                has_replaced_majority(&foreign, &known),
+                expected,
+                "{replaced:?} of {size}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_member_without_a_quorum_is_no_sign_of_a_rebuild() {
+        let unconfirmed = Polled {
+            members_digest: Some(1),
+            ..to_member(1)
+        };
+        assert!(!has_replaced_majority(&[unconfirmed], &[to_address(1)]));
     }
 }

@@ -72,6 +72,25 @@ impl<'d> Includes<'d> {
         Ok(user_file::read_bytes(&path, APPLY_BYTES_MAX as u64)?)
     }
 
+    /// Returns whether `name` is a link that git tracks, to a file that git does not track.
+    pub(crate) fn is_tracked_link_to_untracked(&self, name: &str) -> bool {
+        let Some(directory) = self.directory else {
+            return false;
+        };
+        let link = directory.join(name);
+        if !link.is_symlink() {
+            return false;
+        }
+
+        let tracked = self
+            .tracked
+            .get_or_init(|| list_tracked(directory).unwrap_or_default());
+        tracked.contains(&link)
+            && !link
+                .canonicalize()
+                .is_ok_and(|target| tracked.contains(&target))
+    }
+
     /// Returns the sorted relative paths of all files below the directory `name`. Follows no link
     /// below it, and skips `.git`.
     pub(super) fn list(&self, name: &str, api: Api) -> Result<Vec<String>, IncludeError> {

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
-use super::conflicts;
 use super::diagnostic::{Diagnostic, Findings};
 use super::document::Names;
+use super::failure::{HostFailure, Origins};
 use super::hook::format_hook;
 use super::inventory::{Header, Inventory};
 use super::paths::Content;
@@ -15,6 +15,7 @@ use super::resolve::{Resolved, Scope};
 use super::service::{Service, read_services};
 use super::sources::{SITE_FILE, Sources};
 use super::variables::Variables;
+use super::{conflicts, slips, unread};
 use crate::fleet::history::{APPLY_BYTES_MAX, ByteString};
 use crate::fleet::site::{Assignment, Assignments, layout};
 use crate::template::sandbox::Batch;
@@ -52,6 +53,7 @@ struct Places {
     /// The source file of each key.
     keys: BTreeMap<String, String>,
     hosts: Names,
+    services: BTreeMap<String, Origins>,
     secrets: BTreeMap<String, (String, usize)>,
 }
 
@@ -83,13 +85,16 @@ pub(crate) fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
         .iter()
         .map(|(name, service)| (*name, scope.resolve(service, &mut findings)))
         .collect();
+    let used = resolved.values().flat_map(|service| &service.usage.words);
+    slips::check(sources, &used.map(String::as_str).collect(), &mut findings);
+    unread::check(sources, &services, &mut findings);
     findings.check()?;
 
     let mut compiled = Compiled::new(inventory);
     for service in resolved.values() {
         compiled.add_service(service);
     }
-    conflicts::check(&resolved, &mut findings);
+    conflicts::check(&compiled.header, &resolved, &mut findings);
     compiled.check_size(&mut findings);
     findings.check()?;
 
@@ -161,6 +166,18 @@ impl Compiled {
         Diagnostic::error(file, line, message)
     }
 
+    /// Returns an error at each line of a service that a host's failure points to.
+    pub(crate) fn locate_failure(
+        &self,
+        service: &str,
+        failure: &HostFailure<'_>,
+    ) -> Vec<Diagnostic> {
+        let origins = self.places.services.get(service);
+        origins
+            .map(|origins| origins.locate(failure))
+            .unwrap_or_default()
+    }
+
     fn new(inventory: Inventory) -> Self {
         let mut targets = BTreeMap::new();
         for (target, groups) in &inventory.targets {
@@ -199,6 +216,9 @@ impl Compiled {
             return;
         };
 
+        self.places
+            .services
+            .insert(service.name.to_owned(), Origins::new(service));
         self.add_key(
             layout::hook_key(&site, service.name),
             hook.into(),

@@ -3,15 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::diagnostic::Findings;
+use super::inventory::{Header, parse_member_address};
 use super::paths::{Content, ManagedPath};
 use super::resolve::Resolved;
 use crate::yaml::report::suggestion;
 
+const PEER_PORT: &str = "7001";
+
 type Services<'a> = BTreeMap<&'a str, Resolved<'a>>;
 
-pub(super) fn check(services: &Services<'_>, findings: &mut Findings) {
+pub(super) fn check(header: &Header, services: &Services<'_>, findings: &mut Findings) {
     check_paths(services, findings);
-    check_ports(services, findings);
+    check_ports(header, services, findings);
     for balancer in services.values() {
         check_backends(balancer, services, findings);
     }
@@ -69,13 +72,24 @@ fn find_shared_target<'r>(left: &'r Resolved<'_>, right: &Resolved<'_>) -> Optio
 }
 
 /// Refuses two units with one port on a host. The first unit would pass the health check of the second.
-fn check_ports(services: &Services<'_>, findings: &mut Findings) {
+fn check_ports(header: &Header, services: &Services<'_>, findings: &mut Findings) {
     let mut listeners = BTreeMap::new();
     for (name, resolved) in services {
         for (target, values) in &resolved.targets {
             let Some(port) = values.get("port") else {
                 continue;
             };
+
+            if let Some(Ok(member)) = header
+                .members
+                .get(target)
+                .map(|text| parse_member_address(text))
+                && (port == PEER_PORT || port.parse::<u16>() == Ok(member.port))
+            {
+                let message =
+                    format!("etcd uses port {port} on the member {target}; choose another port");
+                resolved.service.refuse("port", message, findings);
+            }
 
             let (other, unit) = *listeners
                 .entry((target, port))

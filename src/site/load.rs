@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use super::diagnostic::{Diagnostic, Findings};
 use super::inventory::{Header, Inventory};
 use super::sources::{ANSIBLE_CONFIG, SITE_FILE, SourceFile, Sources, is_leftover, is_yaml};
+use super::spelling::is_misspelling;
 use crate::fleet::history::{APPLY_BYTES_MAX, APPLY_KEYS_MAX};
 use crate::keys_file::{IncludeError, Includes};
-use crate::util::nearest::nearest;
 use crate::util::user_file::{self, SIZE_MAX};
 use crate::yaml::read::read_first;
 
@@ -125,7 +125,10 @@ impl<'a> Loader<'a> {
 
             if DIRECTORIES.contains(&name.as_str()) {
                 self.add(&name, is_directory);
-            } else if is_directory {
+            } else if is_directory
+                || name.starts_with("group_vars.y")
+                || name.starts_with("host_vars.y")
+            {
                 self.check_spelling(&name);
             } else if (is_yaml(&name) || name == ANSIBLE_CONFIG)
                 && let Ok(file) = self.read_file(&name)
@@ -139,13 +142,19 @@ impl<'a> Loader<'a> {
 
     /// Refuses a directory such as `group-vars`, whose variables would silently have no effect.
     fn check_spelling(&mut self, name: &str) {
-        if let Some(meant) = nearest(name, DIRECTORIES)
-            && !self.root.join(meant).exists()
+        let stem = name
+            .trim_end_matches(".yml")
+            .trim_end_matches(".yaml")
+            .to_lowercase();
+        if let Some(meant) = DIRECTORIES
+            .into_iter()
+            .find(|meant| stem == *meant || is_misspelling(&stem, meant))
+            && (meant != "services" || !self.root.join(meant).exists())
         {
             self.findings.error(
                 name,
                 1,
-                format!("a site does not read this directory; did you mean {meant}?"),
+                format!("a site does not read this; did you mean the directory {meant}?"),
             );
         }
     }
@@ -191,6 +200,11 @@ impl<'a> Loader<'a> {
     }
 
     fn read_file(&self, path: &str) -> Result<SourceFile, IncludeError> {
+        // Do not let a pull request link to a file that its CI job has decrypted into the checkout.
+        if self.includes.is_tracked_link_to_untracked(path) {
+            return Err(IncludeError::Outside);
+        }
+
         let bytes = self.includes.read(path)?;
         let mode = self.root.join(path).metadata()?.permissions().mode();
 
@@ -229,7 +243,7 @@ fn describe_error(error: &IncludeError, is_link: bool) -> String {
     } else if is_link {
         // Give one message for all causes, so that it does not reveal which files exist elsewhere.
         String::from(
-            "a link must lead to a file in the site's directory, or to one that git tracks in its repository; \
+            "a link must lead to a file that git tracks in the site's repository or, without git, to one in the site's directory; \
              for a link on the host, use `link` below `files` in service.yaml",
         )
     } else {

@@ -8,8 +8,10 @@
 mod announcer;
 mod compile;
 mod conflicts;
+mod content;
 mod diagnostic;
 mod document;
+mod failure;
 mod hook;
 mod inventory;
 mod load;
@@ -19,7 +21,11 @@ mod resolve;
 mod schema;
 mod service;
 mod settings;
+mod slips;
 mod sources;
+mod spelling;
+mod tags;
+mod unread;
 mod variables;
 
 #[cfg(test)]
@@ -27,10 +33,12 @@ mod tests;
 
 pub(crate) use compile::{Compiled, Place, compile};
 pub(crate) use diagnostic::Diagnostic;
+pub(crate) use failure::HostFailure;
 pub(crate) use inventory::{Header, parse_member_address};
 pub(crate) use load::{find_site_file, load, read_header};
 pub(crate) use schema::{SERVICE_SCHEMA, SITE_SCHEMA, list_schemas};
 pub(crate) use settings::NAME_RULE;
+pub(crate) use slips::loses_digits;
 pub(crate) use sources::SITE_FILE;
 #[cfg(test)]
 pub(crate) use sources::{SourceFile, Sources};

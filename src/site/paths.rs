@@ -88,6 +88,12 @@ fn read_files<'s>(sources: &'s Sources, directory: &str, findings: &mut Findings
         let dest = format!("/{}", name.strip_suffix(".j2").unwrap_or(name));
         if !is_path(&dest) {
             findings.error(&file, 1, "a file's name cannot be empty, or have a variable or a control character; rename the file");
+        } else if name.split('/').any(|part| part.trim() != part) {
+            findings.error(
+                &file,
+                1,
+                "a name in the path begins or ends with a space; rename it",
+            );
         } else if let Some(other) = paths.get(&dest) {
             findings.error(
                 &file,
@@ -101,6 +107,17 @@ fn read_files<'s>(sources: &'s Sources, directory: &str, findings: &mut Findings
         let is_template = name.ends_with(".j2");
         if let Some(text) = text {
             check_text(&file, text, is_template, findings);
+        } else if dest.starts_with("/etc/")
+            && matches!(
+                source.bytes.as_slice(),
+                [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, ..]
+            )
+        {
+            findings.error(
+                &file,
+                1,
+                "the file is UTF-16, which programs on Linux do not read; save it as UTF-8",
+            );
         } else if is_template {
             let message =
                 "a template must be UTF-8; convert it, or remove .j2 from its name to copy it";
@@ -133,6 +150,14 @@ fn check_text(file: &str, text: &str, is_template: bool, findings: &mut Findings
             file,
             find_line(text, "<<<<<<< "),
             "the file has a merge conflict; resolve it",
+        );
+    }
+
+    if text.starts_with("version https://git-lfs.github.com/spec/") {
+        findings.error(
+            file,
+            1,
+            "this is only a pointer of Git LFS; run git lfs pull",
         );
     }
 

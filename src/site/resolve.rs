@@ -7,6 +7,7 @@ use super::inventory::Inventory;
 use super::paths::Content;
 use super::service::{Field, Service};
 use super::sources::ANSIBLE_CONFIG;
+use super::tags;
 use super::variables::{Variables, is_defined};
 use crate::template::engine::RenderError;
 use crate::template::site::{SiteVars, VarValue, evaluate, scan};
@@ -36,7 +37,8 @@ pub(super) struct Values<'a>(BTreeMap<&'a str, BTreeMap<&'static str, String>>);
 /// The inputs that a service's templates use.
 #[derive(Default)]
 pub(super) struct Usage<'a> {
-    words: BTreeSet<String>,
+    /// The names that the templates and the settings can reach.
+    pub(super) words: BTreeSet<String>,
     /// The paths whose content depends on a secret.
     pub(super) private_paths: BTreeSet<&'a str>,
     /// The arguments of `backends()`, each with the file and the line of a call.
@@ -72,9 +74,10 @@ impl Scope<'_> {
             vars = with_all_hosts();
             usage = scan_templates(service, &vars, findings);
         }
-        refuse_copied_templates(service, &vars, findings);
+        tags::check(service, &vars, findings);
 
-        let targets = match scan_settings(service, &vars, findings) {
+        let setting_words = scan_settings(service, &vars, findings);
+        let targets = match &setting_words {
             Some(words) if words.contains("hostvars") => {
                 evaluate_settings(service, &with_all_hosts(), &names, findings)
             }
@@ -93,6 +96,7 @@ impl Scope<'_> {
 
         vars.secrets = service.secrets.keys().cloned().collect();
         vars.retain_reachable(&usage.words, &Vec::from_iter(names));
+        usage.words.extend(setting_words.unwrap_or_default());
         Resolved {
             service,
             targets: targets.unwrap_or_default(),
@@ -162,39 +166,6 @@ fn scan_templates<'a>(
         usage.words.extend(uses.words);
     }
     usage
-}
-
-/// Refuses a file that prints one of the site's variables, but lacks `.j2`.
-fn refuse_copied_templates(service: &Service<'_>, vars: &SiteVars, findings: &mut Findings) {
-    let starts_with_variable = |expression: &str| {
-        let name = expression
-            .trim_start()
-            .split([' ', '}', '|', '.', '['])
-            .next()
-            .unwrap_or_default();
-        name == "inventory_hostname" || is_defined(vars, name) || vars.secrets.contains(name)
-    };
-    let has_variable = |line: &str| {
-        let lists_backends = line.contains("{%") && line.contains("backends(");
-        lists_backends || line.split("{{").skip(1).any(starts_with_variable)
-    };
-
-    for path in service.paths.values() {
-        if let Content::File {
-            source,
-            template: None,
-            ..
-        } = path.content
-            && let Ok(text) = str::from_utf8(&source.bytes)
-            && let Some(index) = text.lines().position(has_variable)
-        {
-            findings.error(
-                &path.file,
-                index + 1,
-                "the file would be copied with this tag in it; add .j2 to its name, and put a literal tag into {% raw %}",
-            );
-        }
-    }
 }
 
 /// Checks the settings that use variables, and returns the words that they can reach.
@@ -278,9 +249,31 @@ fn evaluate_settings<'a>(
         }
 
         check_health(service, &values, findings);
+        check_paths(service, &values, findings);
         targets.insert(target, values);
     }
     Some(targets)
+}
+
+/// Refuses a directory that nobody could enter, and a link to itself.
+fn check_paths(service: &Service<'_>, values: &Values<'_>, findings: &mut Findings) {
+    for field in &service.fields {
+        let value = values
+            .get_for_path(&field.path, field.name)
+            .unwrap_or_default();
+        let is_directory = values.get_for_path(&field.path, "directory").is_some();
+
+        let message = match field.name {
+            "mode" if is_directory && value != "0000" && !value.contains(['1', '3', '5', '7']) => {
+                "a directory needs the permission x; write a mode such as \"0750\""
+            }
+            "link" if value == field.path || field.path.rsplit('/').next() == Some(value) => {
+                "the link points to itself; write its target"
+            }
+            _ => continue,
+        };
+        findings.error(&service.file, field.position.line, message);
+    }
 }
 
 /// Refuses a `health` path that was probably meant as a command, and the reverse.

@@ -10,10 +10,14 @@ pub(crate) const SERVICE_SCHEMA: &str = ".schema/service.json";
 /// Returns the path of each schema in a site, and its text.
 pub(crate) fn list_schemas() -> Vec<(&'static str, String)> {
     let mut site = describe_table(SITE);
+    site["properties"]["members"]["minProperties"] = json!(1);
+    site["properties"]["groups"]["propertyNames"] = describe_scalar(Kind::Name);
     site["required"] = SITE.iter().map(|setting| setting.name).collect();
 
     let mut service = describe_table(SERVICE);
     service["type"] = json!(["object", "null"]);
+    service["properties"]["files"]["propertyNames"] = describe_scalar(Kind::Path);
+    service["not"] = json!({"type": "object", "required": ["restart", "reload"]});
 
     let schemas = [(SITE_SCHEMA, site), (SERVICE_SCHEMA, service)].map(|(path, mut schema)| {
         schema["$schema"] = json!("http://json-schema.org/draft-07/schema#");
@@ -45,23 +49,30 @@ fn describe_table(table: &[Setting]) -> Value {
     json!({"type": "object", "properties": properties, "additionalProperties": false})
 }
 
-/// Describes a scalar. Every type also allows a string, because a value may be a template.
+/// Describes a scalar. A schema may accept more than the parser does, but not less.
 fn describe_scalar(kind: Kind) -> Value {
+    let literal = |pattern: &str| json!({"type": "string", "pattern": pattern});
+    let or_template = |types: &[&str], pattern: &str| json!({"type": types, "pattern": format!(r"{pattern}|\{{[{{%]")});
+
     match kind {
-        Kind::Name => json!({"type": "string", "pattern": "^[a-z][a-z0-9_-]{0,29}$"}),
-        Kind::Port => json!({"type": ["integer", "string"], "minimum": 1, "maximum": 65535}),
-        Kind::Timeout | Kind::Time | Kind::Owner => {
-            json!({"type": ["number", "string"], "minimum": 0})
+        Kind::Name => literal("^[a-z][a-z0-9_-]{0,29}$"),
+        Kind::Host | Kind::Role => {
+            json!({"type": ["string", "integer"], "pattern": r"^[^\s,:@]+$"})
         }
+        Kind::Variable => literal("^[A-Za-z_][A-Za-z0-9_]*$"),
+        Kind::Path => literal("^(/[^/]+)+$"),
+        Kind::Command | Kind::Health => literal(r"\S"),
+        Kind::Link => json!({"type": ["string", "number"]}),
+        Kind::Unit => or_template(&["string"], "^[A-Za-z0-9:_.@-]+$"),
+        Kind::Mode => or_template(&["string"], "^[0-7]{3,4}$"),
+        Kind::Owner => or_template(&["string", "integer"], r"^\S+$"),
+        Kind::Timeout | Kind::Time => or_template(&["number", "string"], "^[0-9.]"),
         Kind::Boolean | Kind::True => json!({"type": ["boolean", "string"]}),
-        Kind::Host
-        | Kind::Role
-        | Kind::Variable
-        | Kind::Command
-        | Kind::Unit
-        | Kind::Health
-        | Kind::Path
-        | Kind::Mode
-        | Kind::Link => json!({"type": "string"}),
+        Kind::Port => {
+            let mut port = or_template(&["integer", "string"], "^[0-9]+$");
+            port["minimum"] = json!(1);
+            port["maximum"] = json!(u16::MAX);
+            port
+        }
     }
 }

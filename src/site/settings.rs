@@ -213,6 +213,7 @@ impl Kind {
             Self::Host => keep_if(is_name(text) && check_name(text).is_ok()),
             Self::Role => keep_if(is_host_role(text)),
             Self::Variable => keep_if(is_identifier(text) && !is_reserved(text)),
+            Self::Command | Self::Health if !is_string && parse_bool(text).is_some() => None,
             Self::Command => keep_if(is_command(text)),
             Self::Unit => to_unit(text),
             Self::Port => text

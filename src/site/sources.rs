@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::diagnostic::Findings;
+use super::spelling::count_mentions;
 use crate::util::user_file;
 
 /// The default name of the site file.
@@ -32,6 +33,15 @@ impl Sources {
         following
             .map_while(|(path, _)| path.strip_prefix(&prefix))
             .collect()
+    }
+
+    /// Counts how often the text files contain a name or a path.
+    pub(super) fn count_mentions(&self, name: &str) -> usize {
+        let texts = self
+            .files
+            .values()
+            .filter_map(|file| user_file::decode(file.bytes.clone()).ok());
+        texts.map(|text| count_mentions(&text, name)).sum()
     }
 
     /// Returns the text of a file of settings, with LF line ends and without a byte order mark.
@@ -64,9 +74,20 @@ pub(super) fn is_leftover(path: &str) -> bool {
     let has_ending = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
 
     let is_from_emacs = name.starts_with(".#") || (name.starts_with('#') && name.ends_with('#'));
-    let is_from_vim = name.starts_with('.') && has_ending(&[".swp", ".swo"]);
-    let is_backup = has_ending(&["~", ".bak", ".orig", ".rej"]);
-    is_from_emacs || is_from_vim || is_backup || matches!(name, ".DS_Store" | ".gitkeep")
+    let is_from_vim = name.starts_with('.') && has_ending(&[".swp", ".swo", ".swn", ".kate-swp"]);
+    let is_backup = has_ending(&[
+        "~",
+        ".bak",
+        ".orig",
+        ".rej",
+        ".save",
+        "___jb_tmp___",
+        "___jb_old___",
+    ]);
+    let is_metadata = name.starts_with("._")
+        || name.ends_with(":Zone.Identifier")
+        || matches!(name, ".DS_Store" | "Thumbs.db" | "desktop.ini" | ".gitkeep");
+    is_from_emacs || is_from_vim || is_backup || is_metadata
 }
 
 /// Returns whether a file outside `files/` is a leftover, hidden or documentation.

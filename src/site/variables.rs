@@ -40,9 +40,10 @@ impl Variables {
             sites().flat_map(|site| site.header.hosts.iter().chain(site.header.members.keys()));
         let hosts = hosts.map(String::as_str).collect();
 
+        let groups = read_directory(sources, "group", &groups, findings);
         Self {
-            inline: read_inline(sources, findings).unwrap_or_default(),
-            groups: read_directory(sources, "group", &groups, findings),
+            inline: read_inline(sources, &groups, findings).unwrap_or_default(),
+            groups,
             hosts: read_directory(sources, "host", &hosts, findings),
             managed_line: check_ansible_config(sources, findings),
         }
@@ -103,6 +104,22 @@ impl Variables {
     }
 }
 
+/// Lists the variable files of all groups, hosts and services, except the encrypted ones.
+pub(super) fn list_files(sources: &Sources) -> impl Iterator<Item = &String> {
+    sources.files.keys().filter(move |path| {
+        let (directory, rest) = path.split_once('/').unwrap_or_default();
+        let (_, below) = rest.split_once('/').unwrap_or_default();
+        let has_variables = match directory {
+            "group_vars" | "host_vars" => is_read_by_ansible(below),
+            "services" => matches!(below, "defaults.yml" | "vars.yml"),
+            _ => false,
+        };
+        has_variables
+            && !is_ignored(path)
+            && !is_encrypted(&String::from_utf8_lossy(&sources.files[*path].bytes))
+    })
+}
+
 /// Returns whether any layer sets the variable.
 pub(super) fn is_defined(vars: &SiteVars, name: &str) -> bool {
     let mut layers = vars.layers.iter().chain([&vars.defaults, &vars.overrides]);
@@ -129,7 +146,7 @@ pub(super) fn read_file(sources: &Sources, file: &str, findings: &mut Findings) 
         Err((line, message)) => return findings.reject(file, line, message),
     };
     if let Ok((root, _)) = read_first(&text) {
-        check_slips(file, &root, false, findings);
+        check_names(file, &root, findings);
         if let Some(key) = root.find_duplicate() {
             findings.warn(
                 file,
@@ -152,9 +169,9 @@ fn is_encrypted(text: &str) -> bool {
         || (text.contains("ENC[AES256_GCM,") && text.lines().any(is_sops_section))
 }
 
-/// Reports variables that are valid YAML, but do not have the value that they seem to have.
-fn check_slips(file: &str, mapping: &Node, is_site_file: bool, findings: &mut Findings) {
-    for (key, value) in mapping.pairs() {
+/// Refuses names that no template could read.
+fn check_names(file: &str, mapping: &Node, findings: &mut Findings) {
+    for (key, _) in mapping.pairs() {
         let line = key.position.line;
         if let Some(name) = key.plain().and_then(key_without_space) {
             findings.error(file, line, missing_space(name));
@@ -166,30 +183,15 @@ fn check_slips(file: &str, mapping: &Node, is_site_file: bool, findings: &mut Fi
                 format!("{name} is a built-in variable; choose another name"),
             );
         }
-
-        if let Some(text) = value.plain()
-            && let Some((_, fraction)) = text.split_once('.')
-            && fraction.len() > 1
-            && fraction.ends_with('0')
-            && fraction.bytes().all(|digit| digit.is_ascii_digit())
-            && let Ok(number) = text.parse::<f64>()
-        {
-            let message = format!(
-                "YAML reads {text} as the number {number:?}; write that number, or put a version in quotes"
-            );
-
-            // Only warn outside the site file, so that Ansible's variable files work unchanged.
-            if is_site_file {
-                findings.error(file, line, message);
-            } else {
-                findings.warn(file, line, message);
-            }
-        }
     }
 }
 
 /// Reads the `vars` of each group in the site file.
-fn read_inline(sources: &Sources, findings: &mut Findings) -> Option<BTreeMap<String, Layer>> {
+fn read_inline(
+    sources: &Sources,
+    group_files: &BTreeMap<String, Layer>,
+    findings: &mut Findings,
+) -> Option<BTreeMap<String, Layer>> {
     let file = &sources.site_file;
     let text = sources.read_text(file, findings)?;
     let entries = match read_layer(&text, false) {
@@ -212,7 +214,8 @@ fn read_inline(sources: &Sources, findings: &mut Findings) -> Option<BTreeMap<St
         let Some(node) = section.get("vars") else {
             continue;
         };
-        check_slips(file, node, true, findings);
+        check_names(file, node, findings);
+        warn_of_overridden(file, key.scalar()?, node, group_files, findings);
         if let Some(priority) = node.get("ansible_group_priority") {
             let message = "ansible_group_priority is not supported; make the stronger group a child of the other";
             findings.error(file, priority.position.line, message);
@@ -229,6 +232,30 @@ fn read_inline(sources: &Sources, findings: &mut Findings) -> Option<BTreeMap<St
         }
     }
     Some(layers)
+}
+
+/// Warns of each variable in a group's `vars` that `group_vars` replaces for the whole group.
+fn warn_of_overridden(
+    file: &str,
+    group: &str,
+    vars: &Node,
+    group_files: &BTreeMap<String, Layer>,
+    findings: &mut Findings,
+) {
+    for (key, _) in vars.pairs() {
+        let name = key.scalar().unwrap_or_default();
+        let sets_name = |owner: &&str| {
+            group_files
+                .get(*owner)
+                .is_some_and(|layer| layer.contains_key(name))
+        };
+        if let Some(owner) = [group, ALL].into_iter().find(sets_name) {
+            let message = format!(
+                "this {name} has no effect, because group_vars/{owner} replaces it; keep only one"
+            );
+            findings.warn(file, key.position.line, message);
+        }
+    }
 }
 
 /// Converts a mapping whose keys are all text.

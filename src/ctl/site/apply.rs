@@ -10,11 +10,12 @@ use super::comparison::{Comparison, compare};
 use super::credentials::connect_options;
 use super::input::{LoadedSite, allow_missing_option, hosts_option, refuse_flags, secrets_option};
 use super::print::report_plan;
-use super::{consent, results};
+use super::{consent, failure, results};
 use crate::api::Api;
 use crate::ctl::change::{
     AppliedFile, ChangeReport, ChangeWait, PendingWrite, QueueWait, Verb, apply as keys_apply,
 };
+use crate::ctl::rollout::explain::RESPONSE_TIMEOUT;
 use crate::ctl::rollout::{AwaitedHooks, print_progress};
 use crate::ctl::session::{self, Session};
 use crate::ctl::site_names::name_keys_in_error;
@@ -269,6 +270,12 @@ impl<'a> SiteJob<'a> {
         };
         if let Err(mut exit) = wait.follow(hooks, self.queue.deadline()).await {
             exit.message = results::mask_output(&exit.message, &secret_lines);
+            if let Some(id) = change.id {
+                let locating = Box::pin(failure::locate(session, &self.site.compiled, hooks, id));
+                if let Ok(Some(places)) = tokio::time::timeout(RESPONSE_TIMEOUT, locating).await {
+                    exit.message.push_str(&places);
+                }
+            }
             return Err(exit);
         }
 

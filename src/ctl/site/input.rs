@@ -7,10 +7,12 @@ use clap::{Arg, ArgAction, ArgMatches, ValueHint, value_parser};
 use crate::ctl::{Exit, global};
 use crate::fleet::history::APPLY_BYTES_MAX;
 use crate::review::find_ciphertext;
-use crate::site::{Compiled, Diagnostic, compile, load};
+use crate::site::{Compiled, Diagnostic, compile, load, loses_digits};
 use crate::template::sandbox::Batch;
 use crate::template::site::{Layer, read_layer};
 use crate::util::user_file;
+use crate::yaml::node::Node;
+use crate::yaml::read::read_first;
 
 pub(super) struct LoadedSite {
     pub(super) compiled: Compiled,
@@ -145,10 +147,33 @@ fn parse_secrets(text: &str) -> Result<Layer, (usize, String)> {
                 .to_owned(),
         ));
     }
+
+    if let Ok((root, _)) = read_first(text) {
+        for (key, value) in root.pairs() {
+            if let Some(damage) = find_damage(value) {
+                return Err((key.position.line, damage.to_owned()));
+            }
+        }
+    }
     Ok(entries
         .into_iter()
         .map(|(name, _, value)| (name, value))
         .collect())
+}
+
+/// Describes how YAML alters a secret. Nobody would notice, because no plan shows the value.
+fn find_damage(value: &Node) -> Option<&'static str> {
+    if value.plain().is_some_and(loses_digits) {
+        return Some("YAML reads this secret as a number with other digits; put it in quotes");
+    }
+
+    let first = value.scalar()?.lines().next()?.trim_end();
+    if first.starts_with("-----BEGIN ") && first.contains("----- ") {
+        return Some(
+            "YAML joins the lines of this PEM text; write `name: |`, and indent the text below it",
+        );
+    }
+    None
 }
 
 #[cfg(test)]

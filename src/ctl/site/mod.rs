@@ -11,6 +11,7 @@ mod comparison;
 mod consent;
 mod credentials;
 mod diff;
+mod failure;
 pub(super) mod history;
 pub(super) mod init;
 mod input;

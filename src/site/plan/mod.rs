@@ -7,12 +7,14 @@
 //! - `binding` matches the site's targets with the cluster's hosts.
 //! - `secrets` merges the supplied secrets with the stored ones.
 //! - `version` parses a site's keys, and `rendering` renders a service for one host.
+//! - `inspection` checks the rendered files.
 //! - `effect` compares two renderings.
 //! - `order` finds the waits, and the balancers that follow.
 //! - `offline` renders without a cluster.
 
 mod binding;
 mod effect;
+mod inspection;
 mod model;
 mod offline;
 mod order;

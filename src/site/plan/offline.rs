@@ -1,5 +1,6 @@
 //! Checks a site and renders one host's files, without a cluster.
 
+use super::inspection::inspect;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
 use super::secrets;
 use super::version::{Fault, STAND_IN_ADDRESS, SiteVersion, to_host_name};
@@ -83,6 +84,7 @@ fn render_services(
                 }
             };
 
+            inspect(service, target, &rendering, &mut errors, &mut warnings);
             warnings.add(target, &rendering.warnings);
             if selected.name.as_ref() != Some(target) {
                 doubts.add(target, &rendering.doubts);

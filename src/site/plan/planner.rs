@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::effect::{Comparer, retire};
+use super::inspection::inspect;
 use super::model::{Action, Effect, Plan, PlanInput, ServiceChange};
 use super::order::Transition;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
@@ -219,6 +220,13 @@ impl Planner<'_> {
     ) -> Option<HostRendering<'r>> {
         match renderer.render(target, self.to_facts(host)) {
             Ok(rendering) => {
+                inspect(
+                    renderer.service,
+                    target,
+                    &rendering,
+                    &mut self.errors,
+                    &mut self.warnings,
+                );
                 self.warnings.add(target, &rendering.warnings);
                 self.doubts.add(target, &rendering.doubts);
                 Some(rendering)

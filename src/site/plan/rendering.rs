@@ -26,7 +26,7 @@ use crate::watched::v3::Warnings;
 pub(super) type Backends = BTreeMap<String, Vec<Backend>>;
 
 pub(super) struct Renderer<'a> {
-    service: &'a ServiceVersion,
+    pub(super) service: &'a ServiceVersion,
     batch: &'a Batch,
     /// The input of the first target. The other targets differ only in their name.
     input: Option<SiteInput>,

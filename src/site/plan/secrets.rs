@@ -6,6 +6,7 @@ use super::version::Keys;
 use crate::fleet::history::ByteString;
 use crate::fleet::site::{StoredSite, layout};
 use crate::review::find_ciphertext;
+use crate::site::spelling::is_misspelling;
 use crate::site::{Compiled, Diagnostic, Place};
 use crate::template::site::{Layer, SiteVars, VarValue};
 
@@ -54,6 +55,18 @@ pub(super) fn check(compiled: &Compiled, supplied: &Layer) -> Vec<Diagnostic> {
 
     for (name, value) in supplied {
         let is_used = used.contains(name.as_str());
+
+        // Refuse a misspelled name, because the secret would keep its old value after a rotation.
+        let is_meant =
+            |listed: &&str| !supplied.contains_key(*listed) && is_misspelling(name, listed);
+        if !is_used && let Some(meant) = used.iter().copied().find(is_meant) {
+            let message = format!(
+                "the supplied secrets have {name}, but not {meant}; correct the name, or supply both"
+            );
+            findings.push(compiled.locate(Place::Secret(meant), message));
+            continue;
+        }
+
         let problem = if !is_used {
             "is not stored, because no service in a group lists it in `secrets`"
         } else if *value == VarValue::Null {

@@ -1,0 +1,125 @@
+//! Checks the rendered files of a service for what systemd or the kernel would refuse or ignore.
+//!
+//! - `unit_file` parses a unit file, and `directives` checks each of its lines.
+//! - `units` checks a service unit as a whole, with its drop-ins and the files that it names.
+
+mod directives;
+mod unit_file;
+mod units;
+
+#[cfg(test)]
+mod tests;
+
+pub(super) use unit_file::{find_unit_type, strip_unit_directory};
+
+/// The start of the text that stands for a secret.
+const PLACEHOLDER: &str = "<secret ";
+
+/// A text file as a host gets it, but with placeholders for secrets, so that a message may quote it.
+pub(super) struct HostFile<'a> {
+    pub(super) dest: &'a str,
+    pub(super) text: &'a str,
+    pub(super) is_executable: bool,
+}
+
+/// The unit of `restart` or `reload`.
+#[derive(Clone, Copy)]
+pub(super) struct MainUnit<'a> {
+    pub(super) name: &'a str,
+    /// Whether the unit keeps getting requests during a change, although `restart` could prevent that.
+    pub(super) must_reload: bool,
+}
+
+pub(super) struct Problem<'a> {
+    pub(super) file: &'a HostFile<'a>,
+    /// The line of the rendered text.
+    line: usize,
+    pub(super) is_error: bool,
+    pub(super) message: String,
+}
+
+pub(super) fn check<'a>(files: &'a [HostFile<'a>], main: Option<MainUnit<'_>>) -> Vec<Problem<'a>> {
+    let mut problems = Vec::new();
+    let mut unit_files = Vec::new();
+    for file in files {
+        problems.extend(check_interpreter(file));
+        problems.extend(check_json(file));
+        unit_files.extend(unit_file::parse(file, &mut problems));
+    }
+    for unit_file in &unit_files {
+        problems.extend(unit_file.directives.iter().filter_map(directives::check));
+    }
+
+    // Stop at a wrong line, because the checks of whole units would report its consequences.
+    if !problems.iter().any(|problem| problem.is_error) {
+        problems.extend(units::check(&unit_files, files, main));
+    }
+    problems
+}
+
+impl<'a> HostFile<'a> {
+    fn error(&'a self, line: usize, message: impl Into<String>) -> Problem<'a> {
+        Problem {
+            file: self,
+            line,
+            is_error: true,
+            message: message.into(),
+        }
+    }
+}
+
+impl Problem<'_> {
+    fn into_warning(self) -> Self {
+        Self {
+            is_error: false,
+            ..self
+        }
+    }
+
+    /// Returns the line of `source` that has most likely given the rendered line: the nearest of those
+    /// whose text before the first tag matches best.
+    pub(super) fn find_source_line(&self, source: &str) -> usize {
+        let rendered = self
+            .file
+            .text
+            .lines()
+            .nth(self.line.saturating_sub(1))
+            .unwrap_or_default();
+
+        let candidates = (1_usize..)
+            .zip(source.lines())
+            .filter_map(|(number, line)| {
+                let rest = match line.split_once('{') {
+                    _ if line == rendered => "",
+                    Some((literal, _)) => rendered.strip_prefix(literal)?,
+                    None => return None,
+                };
+                Some((rest.len(), number.abs_diff(self.line), number))
+            });
+        candidates.min().map_or(1, |(_, _, number)| number)
+    }
+}
+
+fn check_interpreter<'a>(file: &'a HostFile<'a>) -> Option<Problem<'a>> {
+    let first = file.text.split('\n').next()?;
+    let is_damaged =
+        first.starts_with("\u{feff}#!") || (first.starts_with("#!") && first.ends_with('\r'));
+    if !file.is_executable || !is_damaged {
+        return None;
+    }
+    Some(file.error(1, "Linux cannot run a script with CRLF line ends or a byte order mark; save it with LF and without the mark"))
+}
+
+/// Warns of invalid JSON. That is no error, because some programs accept comments and other extensions.
+fn check_json<'a>(file: &'a HostFile<'a>) -> Option<Problem<'a>> {
+    if !file.dest.ends_with(".json") || file.text.contains(PLACEHOLDER) {
+        return None;
+    }
+
+    let error = serde_json::from_str::<serde_json::Value>(file.text).err()?;
+    let message = format!(
+        "{} is not valid JSON: {error}; check its commas, and print values with `to_json`",
+        file.dest
+    );
+    Some(file.error(error.line(), message).into_warning())
+}

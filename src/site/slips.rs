@@ -1,0 +1,171 @@
+//! Finds variables that are valid YAML, but do not have the value or the effect that they seem to have.
+//!
+//! Ansible's variable files must work unchanged, and may have variables for other purposes. So the rules
+//! for them are narrower than those for the site file.
+
+use std::collections::BTreeSet;
+
+use super::diagnostic::Findings;
+use super::document::read_pairs;
+use super::settings::GROUP;
+use super::sources::Sources;
+use super::spelling::is_misspelling;
+use super::variables::list_files;
+use crate::template::site::is_reserved;
+use crate::yaml::node::{Node, Value};
+use crate::yaml::read::read_first;
+
+/// One mapping of variables.
+struct Definitions<'a> {
+    sources: &'a Sources,
+    file: &'a str,
+    text: &'a str,
+    mapping: &'a Node,
+    /// The names that any template or setting of the site can reach.
+    used: &'a BTreeSet<&'a str>,
+}
+
+pub(super) fn check(sources: &Sources, used: &BTreeSet<&str>, findings: &mut Findings) {
+    for file in list_files(sources).chain([&sources.site_file]) {
+        let text = sources
+            .read_text(file, &mut Findings::default())
+            .unwrap_or_default();
+        let Ok((root, _)) = read_first(&text) else {
+            continue;
+        };
+
+        let mappings = if *file == sources.site_file {
+            read_pairs(&root, "groups")
+                .iter()
+                .filter_map(|(_, group)| group.get("vars"))
+                .collect()
+        } else {
+            vec![&root]
+        };
+        for mapping in mappings {
+            Definitions {
+                sources,
+                file,
+                text: &text,
+                mapping,
+                used,
+            }
+            .check(findings);
+        }
+    }
+}
+
+/// Returns whether YAML reads this unquoted text as a number with other digits, as with `1.10` and `0640`.
+pub(crate) fn loses_digits(text: &str) -> bool {
+    let is_number = |digits: &str, radix: u32| digits.chars().all(|digit| digit.is_digit(radix));
+    match text.split_once('.') {
+        Some((whole, fraction)) => {
+            is_number(whole, 10)
+                && is_number(fraction, 10)
+                && fraction.len() > 1
+                && fraction.ends_with('0')
+        }
+        None => text.len() > 1 && text.starts_with('0') && is_number(text, 8),
+    }
+}
+
+impl Definitions<'_> {
+    fn check(&self, findings: &mut Findings) {
+        for (key, value) in self.mapping.pairs() {
+            let name = key.scalar().unwrap_or_default();
+            let line = key.position.line;
+
+            if self.used.contains(name) {
+                self.check_value(name, line, value, findings);
+            } else if let Some(remedy) = self.explain_unused(name) {
+                findings.error(
+                    self.file,
+                    line,
+                    format!("nothing uses the variable {name}; {remedy}"),
+                );
+            }
+        }
+    }
+
+    fn check_value(&self, name: &str, line: usize, value: &Node, findings: &mut Findings) {
+        if let Some(text) = value.plain().filter(|text| loses_digits(text)) {
+            let message = format!(
+                "YAML reads {text} as a number with other digits; put it in quotes, or omit the extra 0"
+            );
+            if self.is_site_file() || name.ends_with("version") {
+                findings.error(self.file, line, message);
+            } else {
+                findings.warn(self.file, line, message);
+            }
+        }
+
+        if self.is_site_file() && value.value == Value::Null {
+            let written = self
+                .text
+                .lines()
+                .nth(line.saturating_sub(1))
+                .unwrap_or_default();
+            if !written.to_lowercase().contains("null") && !written.contains(['~', '*']) {
+                let message = format!(
+                    "{name} has no value; write one, or \"\" or null, and put a value that begins with # in quotes"
+                );
+                findings.error(self.file, line, message);
+            }
+        }
+
+        if let Some((last_key, last)) = self
+            .mapping
+            .pairs()
+            .iter()
+            .rfind(|(key, _)| key.scalar() == Some(name))
+            && last.scalar() != value.scalar()
+            && !self.is_defaults()
+        {
+            let message = format!("{name} has another value in line {line}; keep only one");
+            findings.error(self.file, last_key.position.line, message);
+        }
+    }
+
+    /// Returns the remedy for an unused variable that was evidently meant as something else.
+    fn explain_unused(&self, name: &str) -> Option<String> {
+        if self.is_defaults()
+            || (self.used.contains("hostvars") && self.sources.count_mentions(name) > 1)
+        {
+            return None;
+        }
+        if self.is_site_file()
+            && GROUP
+                .iter()
+                .any(|setting| setting.name == name && name != "role")
+        {
+            return Some(String::from("move this setting of the group out of `vars`"));
+        }
+        if name == "vars" {
+            return Some(String::from(
+                "write the variables at the top level of the file",
+            ));
+        }
+        if name.contains('=') {
+            return Some(String::from("write `name: value`"));
+        }
+
+        // A name is deliberate if it stands beside the similar one, or also occurs elsewhere.
+        let meant = self.used.iter().find(|meant| is_misspelling(name, meant))?;
+        let is_built_in = is_reserved(meant) || *meant == "backends";
+        if is_built_in || self.mapping.get(meant).is_some() || self.sources.count_mentions(name) > 1
+        {
+            return None;
+        }
+        Some(format!(
+            "did you mean {meant}? If not, name {name} in a comment"
+        ))
+    }
+
+    fn is_site_file(&self) -> bool {
+        self.file == self.sources.site_file
+    }
+
+    fn is_defaults(&self) -> bool {
+        self.file.starts_with("services/") && self.file.ends_with("/defaults.yml")
+    }
+}

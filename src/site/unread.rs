@@ -1,0 +1,148 @@
+//! Refuses files that a host would get, but that nothing there would read.
+//!
+//! A file is exempt if any source names its path, so an entry in the setting `files` always keeps it.
+
+use std::collections::BTreeMap;
+
+use super::content::{find_unit_type, strip_unit_directory};
+use super::diagnostic::Findings;
+use super::paths::Content;
+use super::service::Service;
+use super::settings::Kind;
+use super::sources::Sources;
+use super::spelling::count_mentions;
+
+/// Directories of which programs read only the files that end in `.conf`.
+const CONF_DIRECTORIES: [&str; 7] = [
+    "/etc/modprobe.d",
+    "/etc/nginx/conf.d",
+    "/etc/rsyslog.d",
+    "/etc/security/limits.d",
+    "/etc/ssh/sshd_config.d",
+    "/etc/sysctl.d",
+    "/etc/tmpfiles.d",
+];
+
+/// First components of a path which show that `files/` was not taken as `/`.
+const WRONG_ROOTS: [&str; 6] = ["files", "templates", "ect", "nginx", "systemd", "~"];
+
+pub(super) fn check(
+    sources: &Sources,
+    services: &BTreeMap<&str, Service<'_>>,
+    findings: &mut Findings,
+) {
+    for (dest, path) in services.values().flat_map(|service| &service.paths) {
+        let Content::File { source, .. } = path.content else {
+            continue;
+        };
+        let text = str::from_utf8(&source.bytes).unwrap_or_default();
+
+        let reason = match strip_unit_directory(dest) {
+            Some(name) => check_unit(name, text, sources, services),
+            None => check_place(dest, text, sources),
+        };
+        if let Some(reason) = reason
+            && sources.count_mentions(dest) == 0
+        {
+            let message = format!(
+                "{reason}; to keep the file as it is, add `{dest}: {{}}` to `files` in service.yaml"
+            );
+            findings.error(&path.file, 1, message);
+        }
+    }
+}
+
+/// Returns why a file outside the directories of units has no effect.
+fn check_place(dest: &str, text: &str, sources: &Sources) -> Option<String> {
+    let (directory, name) = dest.rsplit_once('/')?;
+    let root = dest.split('/').nth(1)?;
+    let is_unit =
+        find_unit_type(name).is_some_and(|section| text.contains(&format!("[{section}]")));
+    let is_for_system = root == "etc" && !directory.ends_with("/user");
+
+    // A configuration may include further files by a relative path or by a pattern.
+    let is_included = || {
+        let parent = directory.rsplit('/').next().unwrap_or_default();
+        sources.count_mentions(&format!("{parent}/{name}"))
+            + sources.count_mentions(&format!("{parent}/*"))
+            > 0
+    };
+
+    let reason = if directory.is_empty() || WRONG_ROOTS.contains(&root) {
+        "files/ mirrors /, so move the file to its full path, such as files/etc/NAME"
+    } else if is_unit && is_for_system {
+        "systemd does not read this directory, so move the unit to files/etc/systemd/system/"
+    } else if CONF_DIRECTORIES.contains(&directory)
+        && !name.ends_with(".conf")
+        && !name.starts_with('.')
+        && !is_included()
+    {
+        "only names that end in .conf are read in this directory, so rename the file"
+    } else if matches!(directory, "/etc/sudoers.d" | "/etc/cron.d") && name.contains('.') {
+        "sudo and Debian's cron skip a name with a dot, so rename the file"
+    } else if directory == "/etc/cron.d" && !text.is_empty() && !text.ends_with(['\n', '}']) {
+        "cron needs a line end after the last line, so add one"
+    } else {
+        return None;
+    };
+    Some(reason.to_owned())
+}
+
+/// Returns why the file `name` below a directory of units has no effect.
+fn check_unit(
+    name: &str,
+    text: &str,
+    sources: &Sources,
+    services: &BTreeMap<&str, Service<'_>>,
+) -> Option<String> {
+    let is_loaded = match name.split_once('/') {
+        Some((directory, file)) => {
+            directory
+                .strip_suffix(".d")
+                .and_then(find_unit_type)
+                .is_some()
+                && file.ends_with(".conf")
+        }
+        None => find_unit_type(name).is_some(),
+    };
+    if !is_loaded {
+        return Some(String::from(
+            "systemd reads only names such as NAME.service and NAME.service.d/FILE.conf, so rename the file",
+        ));
+    }
+
+    let needs_enabling =
+        !name.contains(['/', '@']) && text.lines().any(|line| line.starts_with("WantedBy="));
+    if !needs_enabling
+        || services.values().any(|service| may_start(service, name))
+        || sources.count_mentions(name) > 0
+    {
+        return None;
+    }
+    Some(format!(
+        "nothing enables or starts {name}, so name it in `restart`, or in Wants= of that unit"
+    ))
+}
+
+/// Returns whether a setting of the service, or one of its other units, may start `unit`.
+fn may_start(service: &Service<'_>, unit: &str) -> bool {
+    let stem = unit.strip_suffix(".service").unwrap_or(unit);
+    let is_named = service.fields.iter().any(|field| {
+        if field.kind == Kind::Unit {
+            return field.is_template || field.text == stem;
+        }
+        field.text.contains("systemctl") && count_mentions(&field.text, stem) > 0
+    });
+
+    let mut units = service
+        .paths
+        .keys()
+        .filter_map(|dest| strip_unit_directory(dest));
+    is_named
+        || units.any(|other| {
+            matches!(
+                other.strip_prefix(stem),
+                Some(".timer" | ".socket" | ".path")
+            )
+        })
+}

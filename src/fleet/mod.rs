@@ -9,6 +9,7 @@ pub(crate) mod renewal;
 pub(crate) mod report;
 pub(crate) mod rollout;
 pub(crate) mod site;
+pub(crate) mod site_names;
 
 /// The number of v3 revisions that correspond to one second of wall-clock time. A restore from
 /// backup computes its new revision from the clock at this rate, to jump past every revision that

@@ -4,6 +4,7 @@ use serde::de::DeserializeOwned;
 
 use super::{Client, HookKeysError, RecordError, Request, records};
 use crate::fleet::history::RefusedChange;
+use crate::fleet::services::view::{SERVICES_PATH, ServiceView};
 use crate::fleet::site::{REFUSED_DIFF_PATH, SITES_PATH, SiteHooks, SiteStatus, StoredSite};
 
 impl Client {
@@ -14,6 +15,11 @@ impl Client {
 
     pub(crate) async fn fetch_site_status(&self, site: &str) -> Result<SiteStatus, RecordError> {
         self.fetch_about_site(&format!("{SITES_PATH}{}", encode(site)))
+            .await
+    }
+
+    pub(crate) async fn fetch_service_view(&self, site: &str) -> Result<ServiceView, RecordError> {
+        self.fetch_about_site(&format!("{SERVICES_PATH}?site={}", encode(site)))
             .await
     }
 

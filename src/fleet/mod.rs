@@ -8,6 +8,7 @@ pub(crate) mod hook_source;
 pub(crate) mod renewal;
 pub(crate) mod report;
 pub(crate) mod rollout;
+pub(crate) mod services;
 pub(crate) mod site;
 pub(crate) mod site_names;
 

@@ -57,6 +57,7 @@ mod renewals;
 mod returns;
 mod rights;
 mod rollout_rights;
+mod service_view;
 mod sites;
 mod templates;
 mod turn_watch;

@@ -230,7 +230,7 @@ fn select_announcers<'a>(items: impl Iterator<Item = &'a Item>) -> Vec<ObservedS
 }
 
 /// Returns an announcer's sort key: running announcers come first, and among them the healthiest.
-fn rank(item: &Item) -> (bool, u8) {
+pub(super) fn rank(item: &Item) -> (bool, u8) {
     let is_ending = matches!(item.state.as_str(), STOPPING | NOT_RUNNING);
     let order = match to_state(item) {
         AnnouncerState::Announced => 0,
@@ -272,7 +272,7 @@ fn to_service(item: &Item) -> Option<ObservedService> {
     })
 }
 
-fn to_state(item: &Item) -> AnnouncerState {
+pub(super) fn to_state(item: &Item) -> AnnouncerState {
     let facts = item.announcer.as_ref();
     if let Some(cause) = facts.and_then(|facts| facts.stop) {
         return match cause {

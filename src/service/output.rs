@@ -166,7 +166,7 @@ async fn add_output(
 
 /// Returns the output of a hook's failed step, followed by the lines from the systemd journal.
 /// Returns `None` if both are empty.
-fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
+pub(super) fn to_text(store: &Store, output: &StepOutput) -> Option<String> {
     // Without access control, every caller passes the check for root. The systemd journal would
     // then be public, so show it only if the hook opts in with `show-output: readers`.
     let shows_journal = store.access().enabled || output.is_for_readers;

@@ -108,7 +108,12 @@ pub(super) fn mask_instances(store: &Store, caller: &Principal, mut texts: Vec<&
 }
 
 /// Returns whether the caller may read an instance's key in each keyspace that has its service.
-fn may_read_instance(store: &Store, caller: &Principal, directory: &str, key: &str) -> bool {
+pub(super) fn may_read_instance(
+    store: &Store,
+    caller: &Principal,
+    directory: &str,
+    key: &str,
+) -> bool {
     // The records do not name the keyspace, and the key itself may be withdrawn. A v2 directory
     // outlasts its keys, so a service without one is in v3.
     let is_in_v2 = Path::parse(directory).is_ok_and(|path| store.is_directory(&path));

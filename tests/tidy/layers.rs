@@ -146,6 +146,11 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
         &["std::fs", "std::net", "tokio", "hyper", "crate::store"],
         "reports are soft state, which both the server and its clients know",
     ),
+    (
+        "src/fleet/services",
+        IMPURE_IN_ROLLOUTS,
+        "the view of the services is a pure function",
+    ),
     ("src/access", IMPURE, "who may do what is plain data"),
     (
         "src/cluster",
@@ -377,6 +382,7 @@ const SERDE_EDGES: &[&str] = &[
     "src/fleet/renewal.rs",
     "src/fleet/hook_keys.rs",
     "src/fleet/hook_source.rs",
+    "src/fleet/services/view.rs",
     "src/fleet/site.rs",
     "src/template/",
     "src/watched/tree/pages.rs",

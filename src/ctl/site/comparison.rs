@@ -139,7 +139,7 @@ async fn wait_for_hosts(
     }
 }
 
-fn check_cluster(header: &Header, status: &SiteStatus) -> Result<(), Exit> {
+pub(super) fn check_cluster(header: &Header, status: &SiteStatus) -> Result<(), Exit> {
     if header
         .members
         .keys()

@@ -13,10 +13,13 @@ pub(super) fn find_site(matches: &ArgMatches) -> Result<Option<PathBuf>, Exit> {
     if let Some(path) = matches.get_one::<PathBuf>("site") {
         return require_site_at(path).map(Some);
     }
+    Ok(find_enclosing_site())
+}
 
+pub(super) fn find_enclosing_site() -> Option<PathBuf> {
     let current = std::env::current_dir().unwrap_or_default();
     let mut directories = current.ancestors();
-    Ok(directories.find_map(|directory| find_site_file(&directory.join(SITE_FILE))))
+    directories.find_map(|directory| find_site_file(&directory.join(SITE_FILE)))
 }
 
 pub(super) fn require_site(matches: &ArgMatches) -> Result<PathBuf, Exit> {

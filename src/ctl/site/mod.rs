@@ -1,4 +1,4 @@
-//! The commands of sites: `init`, `plan`, `site`, and the forms of `apply` and `render` that take a site.
+//! The commands of sites: `init`, `plan`, `site`, and the forms of `apply`, `render` and `status` that take a site.
 //!
 //! - `locate` finds the site of a command, and `credentials` connects to its cluster.
 //! - `input` reads the site and its secrets, `comparison` plans against the cluster, and `print` formats the plan.
@@ -23,6 +23,7 @@ mod probe;
 pub(super) mod render;
 mod results;
 pub(super) mod select;
+pub(super) mod status;
 pub(super) mod undo;
 mod user_data;
 mod waits;

@@ -59,6 +59,7 @@ pub(in crate::ctl) fn select_cluster(
 fn has_site_argument(verb: &str, matches: &ArgMatches) -> bool {
     match verb {
         "plan" | "render" => true,
+        "status" => matches.get_one::<PathBuf>("file").is_some(),
         "apply" => matches
             .get_one::<PathBuf>("file")
             .is_some_and(|path| find_site_file(path).is_some()),

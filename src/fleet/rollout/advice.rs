@@ -16,6 +16,10 @@ pub(crate) fn format_resume(group: &Group) -> String {
     format_rollout_command("rollout resume", None, group)
 }
 
+pub(crate) fn format_wait(group: &Group) -> String {
+    format_rollout_command("rollout wait", None, group)
+}
+
 pub(crate) fn format_unpause(group: &Group) -> String {
     format_rollout_command("rollout unpause", None, group)
 }
@@ -70,7 +74,7 @@ fn format_rollout_command(command: &str, host: Option<&str>, group: &Group) -> S
 }
 
 /// Quotes a word for a POSIX shell. Invisible characters become `printf` escapes, so that they survive copy and paste.
-fn quote(word: &str) -> String {
+pub(crate) fn quote(word: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_@%+:,./-".contains(&byte);
     if !word.is_empty() && word.bytes().all(is_plain) {
         return word.to_owned();

@@ -86,6 +86,14 @@ impl<'a> ServicePattern<'a> {
     }
 }
 
+/// Returns the name of the service that `host` announces at `key`: `web` for `services/web/host1`,
+/// and the pattern of its keys if they are not below `services/`.
+pub(crate) fn name_service(key: &str, host: &str) -> String {
+    let name =
+        ServicePattern::of(key, host).map_or_else(|| format!("/{key}"), |service| service.name());
+    name.strip_prefix("/services/").unwrap_or(&name).to_owned()
+}
+
 /// Returns whether `other_key` belongs to the same service as `key`, which `host` announces.
 pub(crate) fn is_same_service(key: &str, host: &str, other_key: &str) -> bool {
     ServicePattern::of(key, host).is_some_and(|service| service.has_instance(other_key))

@@ -52,7 +52,7 @@ mod view;
 pub(crate) use change::{Change, FleetRequest, REASON_MAX, Refusal};
 pub(crate) use change_queue::{ChangeQueue, ChangeQueueQuery, OpenChange, OpenState, QueuedJob};
 pub(crate) use instances::{
-    ListAnnounced, MinHealthy, is_same_service, matches_service_name, to_service_keys,
+    ListAnnounced, MinHealthy, is_same_service, matches_service_name, name_service, to_service_keys,
 };
 pub(crate) use outcome::{
     AutomaticUndo, ChangeOutcome, ChangeProgress, HookResult, HookStage, ListedChange,

@@ -1,4 +1,5 @@
 //! `/v2/fleet/sites`: the hosts and the keys of a site, and the files that a host refuses to overwrite.
+//! `/v2/fleet/services`: the view of the services.
 
 use bytes::Bytes;
 use hyper::Request;
@@ -8,6 +9,7 @@ use super::history::{check_keyspace, encode, to_reply};
 use crate::access::{Need, Principal};
 use crate::api::Api;
 use crate::fleet::history::ChangeRefusal;
+use crate::fleet::services::view::SERVICES_PATH;
 use crate::fleet::site::{REFUSED_DIFF_PATH, SITES_PATH};
 use crate::http::ApiState;
 use crate::http::reply::Reply;
@@ -18,11 +20,15 @@ pub(crate) enum SiteRoute<'a> {
     Status(&'a str),
     Keys(&'a str),
     RefusedDiff,
+    Services,
 }
 
 impl<'a> SiteRoute<'a> {
     /// Returns the endpoint at a clean path.
     pub(crate) fn parse(path: &'a str) -> Option<Self> {
+        if path == SERVICES_PATH {
+            return Some(Self::Services);
+        }
         if path == REFUSED_DIFF_PATH {
             return Some(Self::RefusedDiff);
         }
@@ -71,6 +77,15 @@ async fn respond(
             check_keyspace(api.hides_v2_keys(&caller, request).then_some(Api::V2))?;
             encode(service.read_site_keys(caller, site.to_owned()).await?).await
         }
+        SiteRoute::Services => {
+            let site = find_parameter(request.uri().query().unwrap_or_default(), "site");
+            let reports = api.administration.reports.clone();
+            let hides_v2 = api.hides_v2_keys(&caller, request);
+            let view = service
+                .read_service_view(caller, reports, site, hides_v2)
+                .await?;
+            encode(view).await
+        }
         SiteRoute::RefusedDiff => {
             api.administration.reports.gather().await;
             let diff = find_refused_diff(api, request.uri().query().unwrap_or_default())?;
@@ -80,8 +95,7 @@ async fn respond(
 }
 
 fn find_refused_diff(api: &ApiState, query: &str) -> Result<Option<String>, ChangeRefusal> {
-    let mut pairs = form_urlencoded::parse(query.as_bytes());
-    let Some((_, host)) = pairs.find(|(name, _)| name == "host") else {
+    let Some(host) = find_parameter(query, "host") else {
         return Err(ChangeRefusal::Invalid(
             "the query needs host, the name of a host".to_owned(),
         ));
@@ -95,4 +109,10 @@ fn find_refused_diff(api: &ApiState, query: &str) -> Result<Option<String>, Chan
             "no host {host} reports a site: see etcdctl host list"
         ))),
     }
+}
+
+fn find_parameter(query: &str, wanted: &str) -> Option<String> {
+    let mut pairs = form_urlencoded::parse(query.as_bytes());
+    let (_, value) = pairs.find(|(name, _)| name == wanted)?;
+    Some(value.into_owned())
 }

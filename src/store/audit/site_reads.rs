@@ -122,6 +122,11 @@ impl Store {
         Ok(stored)
     }
 
+    /// Returns the value of a site's key, without checking any permission.
+    pub(crate) fn find_site_value(&self, key: &str) -> Option<ByteString> {
+        Some(self.find_stored(Api::V2, key.as_bytes())?.value)
+    }
+
     /// Fails unless `site` exists, and the caller may read all of it but the secrets.
     pub(crate) fn check_site_reader(
         &self,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from .plans.oracle import list_errors
+from .plans.oracle import list_errors, list_errors_of_return, list_errors_of_silent_host
 
 CONF = "/srv/web/conf"
 OLD = {CONF: (b"old\n", 0o644)}
@@ -32,3 +32,14 @@ def to_plan(action="change", diff="-old\n+new\n", unknown=None):
 )
 def test_a_plan_is_compared_with_the_host(plan, before, after, steps, errors):
     assert list_errors(plan, "w1", before, after, steps) == errors
+
+
+def test_nothing_may_be_claimed_for_a_host_that_is_off():
+    errors = list_errors_of_silent_host(to_plan(), "w1", "unchanged", is_affected=True)
+    assert errors == ["web is planned as certain", "apply calls the host unchanged"]
+
+
+def test_a_host_catches_up_with_one_restart():
+    plans = [to_plan(), to_plan()]
+    assert list_errors_of_return(plans, "w1", [RESTART]) == []
+    assert list_errors_of_return(plans, "w1", [RESTART, RESTART]) == [f"done but not planned: {RESTART}"]

@@ -28,7 +28,7 @@ def list_predictions(plan, host):
         named = [(f"{file['action']} {file['path']}", file) for file in change["files"]]
         named += [(f"{change['service']} {command['kind']}", command) for command in change["commands"]]
 
-        # All hosts are up and all secrets are readable, so few marks have an excuse.
+        # The host is up and all secrets are readable, so few marks have an excuse.
         has_other_paths = any(file["action"] != "change" for file in change["files"])
         for effect, item in named:
             reason = item["unknown"] or ""
@@ -52,6 +52,24 @@ def list_errors(plan, host, before, after, steps):
             if has_diff and not is_diff_of(file["diff"] or "", before[path][0], after[path][0]):
                 errors.append(f"wrong diff of {path}: {file['diff']!r}")
     return errors
+
+
+def list_errors_of_silent_host(plan, host, verdict, is_affected):
+    """Check that nothing was promised or claimed for a host that is off."""
+    changes = list_changes(plan, host)
+    errors = [f"{change['service']} is planned as certain" for change in changes if not change["unknown"]]
+    if is_affected and not changes:
+        errors.append("the plan omits the host")
+    if verdict == "changed" or (is_affected and verdict != "unknown"):
+        errors.append(f"apply calls the host {verdict}")
+    return errors
+
+
+def list_errors_of_return(plans, host, steps):
+    """Check that a host has caught up with each command at most once, and only with commands of the missed plans."""
+    changes = [change for plan in plans for change in list_changes(plan, host)]
+    named = {f"{change['service']} {command['kind']}" for change in changes for command in change["commands"]}
+    return [f"done but not planned: {step}" for step in Counter(steps) - Counter(named)]
 
 
 def is_diff_of(diff, old, new):

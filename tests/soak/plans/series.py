@@ -1,5 +1,6 @@
 """The edits of one seed, each of which is planned, applied and planned again."""
 
+import contextlib
 import copy
 import random
 import shutil
@@ -8,12 +9,15 @@ import traceback
 from collections import Counter
 from pathlib import Path
 
-from fixture.processes import Processes
+from fixture.processes import Processes, wait_for
 from fixture.sites import FAILED, SiteFleet, read_tree
 
 from ..findings import Anomaly, Finding
 from ..scenarios import deal
 from . import model, oracle
+
+# One in so many rounds has a host that is off.
+OUTAGE_ODDS = 10
 
 
 def read_files(host):
@@ -40,6 +44,9 @@ class PlanSeries:
         self.fleet = None
         # The site that is in force.
         self.site = None
+        # The host that is off, and the plans that it has missed.
+        self.absent = None
+        self.missed = []
 
     def run(self):
         """Run until the soak is over. An anomaly ends its fleet, and an error ends the series."""
@@ -59,11 +66,63 @@ class PlanSeries:
     def run_fleet(self, processes):
         self.fleet = SiteFleet(self.options.programs, processes)
         self.fleet.start_site(model.HOSTS)
+        self.absent = None
 
         has_passed = self.run_trial(model.make_site(), ["first apply"])
         while has_passed and not self.is_over():
-            has_passed = self.run_trial(*self.edit_site())
+            has_outage = self.dice.randrange(OUTAGE_ODDS) == 0
+            has_passed = self.run_outage() if has_outage else self.run_trial(*self.edit_site())
         return has_passed
+
+    def run_outage(self):
+        """Change one service while a host is off. Both other hosts run it, so that no rule holds back their turns."""
+        absent = self.dice.choice(model.HOSTS)
+        name = self.dice.choice(list(self.site))
+        others = [host for host in model.HOSTS if host != absent]
+        site = copy.deepcopy(self.site)
+        site[name].hosts = model.HOSTS if self.dice.randrange(4) else others
+        if not self.run_trial(site, [f"spread {name}"]):
+            return False
+
+        self.fleet.power_off(absent)
+        self.absent = absent
+        self.missed = []
+        wait_for(lambda: self.fleet.read_hosts()[absent]["isSilent"], f"{absent} is silent", interval=0.5)
+
+        for _ in range(self.dice.randint(1, 3)):
+            site = copy.deepcopy(self.site)
+            service = site[name]
+            edit = next(self.edits) if absent in service.hosts else model.move
+            if edit is model.move:
+                service.hosts = others if absent in service.hosts else model.HOSTS
+            else:
+                edit(service, self.dice)
+            if not self.run_trial(site, [f"{edit.__name__} {name}", f"{absent} is off"]):
+                return False
+        return self.catch_up(absent)
+
+    def catch_up(self, name):
+        host = self.fleet.hosts[name]
+        services = sorted(service for service, settings in self.site.items() if name in settings.hosts)
+
+        def has_caught_up():
+            # A file can vanish while the host works.
+            with contextlib.suppress(FileNotFoundError):
+                has_files = read_files(host) == model.list_files(self.site, name)
+                return has_files and self.fleet.read_hosts()[name]["inForce"] == services
+
+        self.fleet.power_on(name)
+        self.absent = None
+        wait_for(has_caught_up, f"{name} catches up by itself", timeout=self.fleet.timeout, interval=0.5)
+
+        errors = oracle.list_errors_of_return(self.missed, name, host.take_steps())
+        findings = [Finding(Anomaly.INEXACT_PLAN, f"{name}: {error}") for error in errors]
+        title = f"seed {self.seed} plan {self.number} ({name} is back)"
+        self.report.add(title, findings, {}, self.list_evidence(self.fleet.processes.folder))
+        return not findings
+
+    def list_live_hosts(self):
+        return [(name, host) for name, host in self.fleet.hosts.items() if name != self.absent]
 
     def edit_site(self):
         site = copy.deepcopy(self.site)
@@ -87,7 +146,7 @@ class PlanSeries:
         else:
             findings = self.apply_good(site, totals)
 
-        for name, host in self.fleet.hosts.items():
+        for name, host in self.list_live_hosts():
             if wrong := oracle.list_effects(model.list_files(self.site, name), read_files(host), []):
                 findings.append(Finding(Anomaly.FALSE_STATUS, f"{name} differs from the site: {list(wrong)}"))
         if self.fleet.attempt("plan", ".", secrets=model.write_site(self.site, self.fleet)).returncode != 0:
@@ -110,10 +169,16 @@ class PlanSeries:
         secrets = model.write_site(site, self.fleet)
         plan = self.fleet.plan(secrets=secrets)
         verdicts = self.fleet.apply(secrets=secrets)
-        self.site = site
 
         findings = []
-        for name, host in self.fleet.hosts.items():
+        if name := self.absent:
+            self.missed.append(plan)
+            is_affected = model.list_files(self.site, name) != model.list_files(site, name)
+            errors = oracle.list_errors_of_silent_host(plan, name, verdicts.get(name), is_affected)
+            findings += [Finding(Anomaly.INEXACT_PLAN, f"{name}: {error}") for error in errors]
+        self.site = site
+
+        for name, host in self.list_live_hosts():
             after = read_files(host) | read_announcers(host)
             steps = host.take_steps()
             errors = oracle.list_errors(plan, name, before[name], after, steps)

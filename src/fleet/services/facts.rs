@@ -11,7 +11,7 @@ use crate::fleet::rollout::{HookStage, ListedRollout};
 pub(crate) struct ServiceFacts {
     pub(crate) name: String,
     pub(crate) site: Option<String>,
-    /// Whether several rollouts of the cluster have this name, so that a command must add the site.
+    /// Whether several rollouts of the cluster have this name, so that a command needs the key.
     pub(crate) is_ambiguous: bool,
     pub(crate) hosts: BTreeMap<String, HostFacts>,
     pub(crate) rollouts: Vec<ListedRollout>,

@@ -10,6 +10,7 @@ use crate::fleet::rollout::advice::{
 };
 use crate::fleet::rollout::coordinator::AnnouncerState;
 use crate::fleet::rollout::{HookStage, ListedBlocker, ListedHalt, ListedRollout};
+use crate::fleet::site::layout;
 use crate::util::plural::counted;
 
 /// The order among findings of one level. A cause comes before the waits that it leads to.
@@ -259,12 +260,12 @@ fn explain_instance(
     if let (Some(site), Condition::Down) = (&service.site, condition)
         && !service.is_halted()
     {
-        let target = if service.is_ambiguous {
-            format!("{site}.{}", service.name)
-        } else {
-            service.name.clone()
-        };
-        let command = format_command("restart", &[target.as_str()], &[]);
+        let key = layout::service_prefix(site, &service.name);
+        let mut operands = vec![service.name.as_str()];
+        if service.is_ambiguous {
+            operands.push(&key);
+        }
+        let command = format_command("restart", &operands, &[]);
         finding = finding.advise("to restart the service, one host at a time", command);
     }
     Some(finding)

@@ -220,7 +220,7 @@ fn a_cause_comes_before_the_wait_for_it() {
         list_commands(&view),
         [
             "journalctl -n 50 -u shop.service",
-            "etcdctl restart live.shop"
+            "etcdctl restart shop /sites/live/services/shop"
         ]
     );
     assert_eq!(

@@ -9,6 +9,7 @@ import { History } from './history.js';
 import { remaining } from './listing.js';
 import { isBelow, toHash } from './paths.js';
 import { RecordedChanges } from './recorded.js';
+import { SecretSwitch, isSecret, readSecretMarks } from './secrets.js';
 import { fromText } from './v3/bytes.js';
 import { parseJson, showValue } from './value.js';
 
@@ -19,6 +20,7 @@ export class KeyPanel {
   #canEdit = false;
   #history = new History();
   #recorded = new RecordedChanges('v2');
+  #secret = new SecretSwitch(byId('key'));
   #editor = new Editor({
     saved: (event) => this.#update(event.node),
     closed: () => this.#showForm(false),
@@ -54,6 +56,7 @@ export class KeyPanel {
   async open(key) {
     if (key === this.#key) return;
     this.#key = key;
+    this.#secret.reset();
     this.#recorded.reset(fromText(key));
     this.#showForm(false);
     const found = await read(key).catch((error) => {
@@ -61,6 +64,7 @@ export class KeyPanel {
       if (key === this.#key) this.close();
       throw error;
     });
+    await readSecretMarks();
     if (key !== this.#key) return;
     if (found.node?.dir) {
       this.close();
@@ -68,7 +72,9 @@ export class KeyPanel {
       return;
     }
     this.#asJson = true;
-    this.#update(found.node);
+    // The stream may have delivered a later version during the requests.
+    const isOutdated = this.#node?.key === key && this.#node.modifiedIndex > (found.node?.modifiedIndex ?? 0);
+    this.#update(isOutdated ? this.#node : found.node);
     byId('key').hidden = false;
     document.body.dataset.key = 'open';
     this.#history.load(key, found.node?.modifiedIndex);
@@ -79,6 +85,7 @@ export class KeyPanel {
     const key = this.#key;
     if (!key) return;
     const found = await read(key).catch((error) => (error.code === KEY_NOT_FOUND ? { node: null } : null));
+    await readSecretMarks();
     if (!found || key !== this.#key || found.node?.modifiedIndex === this.#node?.modifiedIndex) return;
     this.#update(found.node);
     this.#history.load(key, found.node?.modifiedIndex);
@@ -144,6 +151,7 @@ export class KeyPanel {
     const node = this.#node;
     setText(byId('key-name'), this.#key);
     byId('key-name').title = this.#key;
+    this.#secret.update(isSecret('v2', this.#key));
     const value = node?.value ?? '';
     const isJson = parseJson(value) !== undefined;
     byId('key-forms').hidden = !isJson;

@@ -8,6 +8,7 @@ import {
   fromHash, isBelow, isHidden, join, nameOf, parentOf, relativeTo, toHash,
 } from './paths.js';
 import { Rows } from './rows.js';
+import { MASK, isSecret, readSecretMarks } from './secrets.js';
 
 /** How much of a value a row shows. */
 const PREVIEW_MAX = 200;
@@ -108,6 +109,8 @@ export class Listing {
       // With the trailing slash, the right to read `/dir/*` is enough.
       const { node, index } = await read(join(directory, ''), options);
       if (!node.dir) throw new Error(`${directory} is not a directory.`);
+      await readSecretMarks();
+      loading.signal.throwIfAborted();
       this.#directory = directory;
       this.#index = index;
       this.#recursive = recursive;
@@ -162,7 +165,7 @@ export class Listing {
   #matches(node) {
     if (!this.#search) return true;
     const path = relativeTo(node.key, this.#directory);
-    return path.toLowerCase().includes(this.#search) || (node.value?.toLowerCase().includes(this.#search) ?? false);
+    return path.toLowerCase().includes(this.#search) || toShownValue(node).toLowerCase().includes(this.#search);
   }
 
   #draw(row, node) {
@@ -177,7 +180,7 @@ export class Listing {
     link.href = toHash(node.key, node.dir);
     row.classList.toggle('directory', Boolean(node.dir));
     row.classList.toggle('changed', (node.marked ?? 0) > performance.now());
-    setText(value, (node.value ?? '').slice(0, PREVIEW_MAX));
+    setText(value, toShownValue(node).slice(0, PREVIEW_MAX));
     setText(ttl, remaining(node));
     setText(modified, String(node.modifiedIndex ?? ''));
     fitColumn(modified, '--modified-length');
@@ -194,6 +197,11 @@ export function fitColumn(cell, property) {
 export function remaining(node) {
   if (node.deadline === undefined) return '';
   return formatSeconds(Math.max(0, Math.ceil((node.deadline - performance.now()) / 1000)));
+}
+
+function toShownValue({ key, value }) {
+  if (value === undefined) return '';
+  return isSecret('v2', key) ? MASK : value;
 }
 
 function flatten(nodes) {

@@ -1,6 +1,7 @@
 // The stream of all changes of the tree, resumed whenever it ends.
 
 import { HISTORY_CLEARED, watch } from './api.js';
+import { readSecretMarks } from './secrets.js';
 
 /** How long events are collected before the page shows them, in milliseconds. */
 const COLLECTED = 100;
@@ -107,9 +108,17 @@ export class LiveChanges {
 
   #receive(events) {
     this.#next = events.at(-1).node.modifiedIndex + 1;
-    if (this.#collected.length === 0) {
-      setTimeout(() => this.#actions.receive(this.#collected.splice(0)), COLLECTED);
-    }
+    if (this.#collected.length === 0) setTimeout(() => this.#deliver(), COLLECTED);
     this.#collected.push(...events);
+  }
+
+  async #deliver() {
+    // Events that arrive during the request may be newer than its response, so they wait for the next one.
+    const count = this.#collected.length;
+    await readSecretMarks();
+
+    const events = this.#collected.splice(0, count);
+    if (this.#collected.length > 0) setTimeout(() => this.#deliver(), COLLECTED);
+    this.#actions.receive(events);
   }
 }

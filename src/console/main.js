@@ -9,6 +9,7 @@ import {
   createKey, deleteDirectory, deleteKey, logIn,
 } from './dialogs.js';
 import { byId, element, setText } from './dom.js';
+import { readServices } from './hosts/api.js';
 import { HostsView, isHosts } from './hosts/view.js';
 import { KeyPanel } from './key.js';
 import { Listing } from './listing.js';
@@ -30,6 +31,11 @@ let lastStatus = null;
 /** The directory of the breadcrumbs. The listing has it only once it is read. */
 let shownDirectory = '/';
 
+/** How long the first page waits to learn whether there are services, in milliseconds. */
+const FIRST_PAGE_WAIT = 1000;
+
+const SECTIONS = ['services', 'keys', 'hosts'];
+
 const STATES = {
   live: 'Live', interrupted: 'Reconnecting', denied: 'No access', off: 'v3 is off',
 };
@@ -39,6 +45,12 @@ const isV3 = () => window.location.hash.startsWith('#v3/');
 
 /** Whether it names a place in the tree. */
 const isV2 = () => !isV3() && !isHosts();
+
+/** Returns the section that the URL names. */
+function findSection() {
+  if (!isHosts()) return 'keys';
+  return window.location.hash.startsWith('#services') ? 'services' : 'hosts';
+}
 
 const hosts = new HostsView((state) => showConnection(state, STATES[state]));
 
@@ -62,7 +74,7 @@ const live = new LiveChanges({
 const cluster = new Cluster({
   update: (status) => {
     setText(byId('member'), status.member);
-    const other = isV3() ? 'v3' : 'Hosts';
+    const other = { services: 'Services', keys: 'v3', hosts: 'Hosts' }[findSection()];
     document.title = `${isV2() ? listing.directory ?? '' : other} on ${status.member}, oxetcd`;
     allowEditing(status.edit);
     lastStatus = status;
@@ -175,8 +187,7 @@ function showKeyspace() {
   const keyspace = isV3() ? 'v3' : 'v2';
   document.body.dataset.keyspace = isHosts() ? 'none' : keyspace;
   showView(document.body.dataset.view);
-  byId('to-keys').setAttribute('aria-current', !isHosts());
-  byId('to-hosts').setAttribute('aria-current', isHosts());
+  for (const section of SECTIONS) byId(`to-${section}`).setAttribute('aria-current', section === findSection());
   const tools = document.querySelector(isV3() ? '#v3-main .tools' : '.v2 .tools');
   const switcher = document.querySelector('.keyspaces');
   if (switcher.parentElement !== tools) tools.prepend(switcher);
@@ -217,16 +228,17 @@ function closeKey() {
 
 function showView(view) {
   document.body.dataset.view = view;
-  const pressed = view === 'keys' && isHosts() ? 'hosts' : view;
+  const pressed = view === 'keys' ? findSection() : view;
   document.querySelectorAll('[data-show]').forEach((button) => {
     button.setAttribute('aria-pressed', button.dataset.show === pressed);
   });
 }
 
-/** Follow a click on a view. The hosts take the place of the keys, and have a URL. */
+/** Follow a click on a view. The services and the hosts take the place of the keys, and have a URL. */
 function chooseView(view) {
-  if (view !== 'cluster' && (view === 'hosts') !== isHosts()) byId(isHosts() ? 'to-keys' : 'to-hosts').click();
-  showView(view === 'hosts' ? 'keys' : view);
+  const section = view === 'changes' ? 'keys' : view;
+  if (SECTIONS.includes(section) && section !== findSection()) byId(`to-${section}`).click();
+  showView(SECTIONS.includes(view) ? 'keys' : view);
 }
 
 const shortcuts = {
@@ -297,10 +309,22 @@ async function readAgain() {
   hosts.hide();
   await cluster.update();
   if (isV2() || listing.directory) await listing.reload().catch(() => {});
+  await chooseFirstPage();
   await route();
 }
 
-function start() {
+/** Opens the services if the URL names no place, and the user can see a service. */
+async function chooseFirstPage() {
+  if (window.location.hash) return;
+  const choice = readServices().then(({ services }) => {
+    if (services.length > 0 && !window.location.hash) window.location.replace('#services');
+  }, () => {});
+
+  // A cluster without a leader responds late, and its members must be shown meanwhile.
+  await Promise.race([choice, new Promise((resume) => { setTimeout(resume, FIRST_PAGE_WAIT); })]);
+}
+
+async function start() {
   listen();
   whenUnauthorized((error) => askOnce(error.message));
   setInterval(() => {
@@ -308,6 +332,7 @@ function start() {
     panel.tick();
     v3.tick();
   }, 1000);
+  await chooseFirstPage();
   route();
   cluster.follow();
   byId(isV3() ? 'v3-rows' : 'rows').focus({ preventScroll: true });

@@ -328,6 +328,7 @@ impl ApiState {
             Route::Member(id) => v2::members::change(self, request.method(), id).await,
             Route::Root => ops::console::root(request.headers()),
             Route::Console(file) => ops::console::handle(file, request.headers()),
+            Route::ConsoleSecrets => ops::console::list_secrets(self, &caller),
             Route::ConsoleStatus => {
                 Box::pin(ops::status::console(self, &caller, request.headers())).await
             }

@@ -93,6 +93,8 @@ pub(super) enum Route<'a> {
     Console(&'a str),
     /// The status of the cluster, and the rights of the caller, for the console.
     ConsoleStatus,
+    /// The keys whose values the console masks.
+    ConsoleSecrets,
     /// The state of this host in the takeover from etcd.
     Takeover,
     /// An endpoint of the peer port.
@@ -158,6 +160,9 @@ pub(super) fn client(path: &str) -> Option<Route<'_>> {
     }
     if path == "/mod/dashboard/status" {
         return Some(Route::ConsoleStatus);
+    }
+    if path == "/mod/dashboard/secrets" {
+        return Some(Route::ConsoleSecrets);
     }
     if let Some(file) = path.strip_prefix("/mod/dashboard") {
         return (file.is_empty() || file.starts_with('/')).then_some(Route::Console(file));
@@ -251,7 +256,8 @@ impl Route<'_> {
     pub(super) fn need(self, method: &Method) -> Option<Need> {
         let reads = matches!(*method, Method::GET | Method::HEAD);
         Some(match self {
-            Self::Keys(_) | Self::Transaction | Self::ConsoleStatus => return None,
+            Self::Keys(_) | Self::Transaction => return None,
+            Self::ConsoleStatus | Self::ConsoleSecrets => return None,
             Self::Renewals | Self::OwnRenewal => return None,
             Self::Records(route) => return route.need(reads),
             Self::Templates
@@ -352,6 +358,7 @@ impl Route<'_> {
             | Self::Root
             | Self::Console(_)
             | Self::ConsoleStatus
+            | Self::ConsoleSecrets
             | Self::Templates
             | Self::RenderingHooks
             | Self::UncheckedHooks

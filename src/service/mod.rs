@@ -57,6 +57,7 @@ mod renewals;
 mod returns;
 mod rights;
 mod rollout_rights;
+mod secret_marks;
 mod service_view;
 mod sites;
 mod templates;

@@ -72,6 +72,7 @@ const PUBLIC: [Route; 13] = [
     ("GET", "/v2/stats/leader", "", false),
     ("GET", "/mod/dashboard/", "", false),
     ("GET", "/mod/dashboard/status", "", false),
+    ("GET", "/mod/dashboard/secrets", "", false),
     ("GET", "/v2/admin/machines", "", true),
     ("GET", "/v2/admin/status", "", true),
     ("GET", "/hash", "", true),

@@ -71,6 +71,17 @@ import { createRecorded, readRecorded } from '../recorded.js';
  * @property {{id: number, outcome: import('../outcome.js').Outcome}} [lastChange]
  * @property {Registration[]} hosts
  * @property {HTMLDetailsElement | null} [change] The last recorded change of its keys.
+ * @typedef {object} Service
+ * @property {string} name
+ * @property {string | null} site
+ * @property {string} state
+ * @property {Level} level
+ * @property {number} healthy
+ * @property {number} expected
+ * @property {{change: number, commit: string | null} | null} applied
+ * @property {{name: string, state: string, level: Level}[]} hosts
+ * @typedef {{services: string[], level: Level, text: string, output: string | null, advice: {purpose: string, command: string}[]}} Finding
+ * @typedef {{services: Service[], findings: Finding[]}} ServiceView
  */
 
 /** The time limit of a request, in milliseconds. The member first asks the others. */
@@ -81,6 +92,9 @@ const read = async (path) => (await send(path, { signal: AbortSignal.timeout(TIM
 
 /** @type {() => Promise<Fleet>} */
 export const readFleet = () => read('/v2/fleet');
+
+/** @type {() => Promise<ServiceView>} */
+export const readServices = () => read('/v2/fleet/services');
 
 /**
  * Reads the last failure of each hook of a host.

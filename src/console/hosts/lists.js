@@ -1,5 +1,5 @@
 // @ts-check
-// The lists of hosts, services and locks, made of the hosts' reports.
+// The lists of hosts, announcers and locks, made of the hosts' reports.
 
 import { element, formatCount, formatPlural, formatSeconds } from '../dom.js';
 import { createLines, createMark } from './elements.js';
@@ -64,7 +64,7 @@ export function listHosts(hosts) {
  * @param {Host[]} hosts
  * @returns {List}
  */
-export function listServices(hosts) {
+export function listAnnouncers(hosts) {
   const groups = groupByName(hosts, 'services').map(([name, items]) => {
     const announced = items.filter(({ state }) => state === 'announced').length;
     return {

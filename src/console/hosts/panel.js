@@ -5,6 +5,7 @@ import { element } from '../dom.js';
 import { formatTime } from '../recorded.js';
 import { createLines, createMark } from './elements.js';
 import { createItem, formatSeen } from './lists.js';
+import { createLog } from './log.js';
 import { describeHalt } from './rollouts.js';
 
 /** @typedef {import('./api.js').Item} Item */
@@ -54,7 +55,7 @@ function describeFailure({ hook, step, reason, time, output }) {
     'div',
     { class: 'failure' },
     `${hook}: at ${formatTime(time * 1000)}, in the step ${step}: ${reason}`,
-    output && element('pre', { class: 'value', tabindex: '0' }, output),
+    output && createLog(output),
   );
 }
 

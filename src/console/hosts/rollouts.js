@@ -8,6 +8,7 @@ import { formatTime } from '../recorded.js';
 import { fromText } from '../v3/bytes.js';
 import { toHash as toV3Hash } from '../v3/place.js';
 import { createLines, createMark } from './elements.js';
+import { createLog } from './log.js';
 import { createAdvice, describeFault, describeWait, listFleetGroups } from './waits.js';
 
 /**
@@ -78,14 +79,16 @@ function createGroup({ api, key, hook, atOnce, halt, pausedAt, hosts, change }, 
  */
 export function describeHalt({ host, index, state, reason, time, step, output, isOutputWithheld, suspects, resumeCommand }) {
   const when = time ? formatTime(time * 1000) : `index ${index}`;
+  const changes = (suspects ?? []).flatMap((suspect) => (suspect.kind === 'change' ? [Number(suspect.id)] : []));
   return element(
     'div',
     { class: 'halt' },
     createMark('problem', `Halted by ${host} at ${when}${step ? `, in the step ${step}` : ''}: ${reason}`),
-    output && element('pre', { class: 'value', tabindex: '0' }, output),
+    output && createLog(output),
     isOutputWithheld || !state ? element('p', { class: 'hint' }, OUTPUT_WITHHELD) : null,
     suspects?.length ? element('p', {}, `Suspects: ${describeSuspects(suspects)}`) : null,
-    resumeCommand && createAdvice('Correct the keys or the hook file, or try again', resumeCommand),
+    changes.length > 0 ? createAdvice('To take the change back', `etcdctl undo ${Math.max(...changes)} --wait`) : null,
+    resumeCommand && createAdvice('To try the same values again after a repair', resumeCommand),
   );
 }
 

@@ -1,14 +1,16 @@
 // @ts-check
-// The Hosts view: polls the reports, and shows the list and the host that the URL names, as in "#services?host=w1".
+// The Services and Hosts views: poll the member, and show the list and the host that the URL names, as in "#services?host=w1".
 
 import { ApiError } from '../api.js';
 import { byId, element, setText, showMessage } from '../dom.js';
 import { messageOf } from '../v3/api.js';
-import { readFailures, readFleet, readRollouts } from './api.js';
+import { readFailures, readFleet, readRollouts, readServices } from './api.js';
 import { createTable, patch, toHash } from './elements.js';
-import { listHosts, listLocks, listServices } from './lists.js';
+import { listAnnouncers, listHosts, listLocks } from './lists.js';
+import { scrollLogs } from './log.js';
 import { describeHost } from './panel.js';
 import { listRollouts } from './rollouts.js';
+import { createServices, summarizeServices } from './services.js';
 
 /**
  * @typedef {import('./elements.js').Place} Place
@@ -18,17 +20,18 @@ import { listRollouts } from './rollouts.js';
 /** The time between a response and the next request, in milliseconds. */
 const INTERVAL = 2000;
 
-const PLACE = /^#(hosts|services|locks|rollouts)(?:\?(.*))?$/;
+const PLACE = /^#(hosts|services|announcers|locks|rollouts)(?:\?(.*))?$/;
 
 /** @type {Record<string, string>} The texts of empty lists. */
 const EMPTY = {
-  services: 'No host reports a service. "etcdctl announce" and etcd-announce@.service announce one.',
+  services: 'There is no service that you may read. "etcdctl init" writes a site with one.',
+  announcers: 'No host reports a service. "etcdctl announce" and etcd-announce@.service announce one.',
   locks: 'No host reports a lock of "etcdctl with-lock".',
   rollouts: 'No hook with "rollout" is registered for a key that you may read.',
 };
 
 /** @type {Record<string, (hosts: import('./api.js').Host[]) => List>} */
-const LISTS = { hosts: listHosts, services: listServices, locks: listLocks };
+const LISTS = { hosts: listHosts, announcers: listAnnouncers, locks: listLocks };
 
 /** @param {string} name */
 const part = (name) => /** @type {HTMLElement} */ (byId(`hosts-${name}`));
@@ -43,6 +46,8 @@ export class HostsView {
   #fleet = null;
   /** @type {import('./api.js').Overview | null} */
   #overview = null;
+  /** @type {import('./api.js').ServiceView | null} */
+  #services = null;
   /** @type {import('./api.js').Failure[]} The last failures of the open host. */
   #failures = [];
   #requests = 0;
@@ -82,6 +87,8 @@ export class HostsView {
     part('main').hidden = false;
     for (const link of part('lists').querySelectorAll('a')) link.setAttribute('aria-current', String(link.hash === `#${list}`));
     if (list !== 'rollouts') this.#overview = null;
+    if (list !== 'services') this.#services = null;
+    part('lists').hidden = list === 'services';
 
     const isOtherHost = this.#place.host !== previous?.host;
     if (isOtherHost) this.#failures = [];
@@ -102,6 +109,7 @@ export class HostsView {
 
   #forget() {
     [this.#fleet, this.#overview] = [null, null];
+    this.#services = null;
     this.#failures = [];
     this.#requests += 1;
     showMessage(part('notice'), null);
@@ -113,42 +121,66 @@ export class HostsView {
     this.#requests += 1;
     const request = this.#requests;
     const needsRollouts = this.#place.list === 'rollouts' || this.#place.host;
-    const [fleet, rollouts, failures] = await Promise.allSettled([
-      readFleet(),
+    const showsServices = this.#place.list === 'services';
+    const [services, fleet, rollouts, failures] = await Promise.allSettled([
+      showsServices ? readServices() : null,
+      // The reports need root, and the services do not.
+      showsServices && !this.#place.host ? null : readFleet(),
       needsRollouts ? readRollouts(this.#overview?.rollouts ?? []) : null,
       this.#place.host ? readFailures(this.#place.host) : [],
     ]);
     if (request !== this.#requests) return;
 
     this.#timer = setTimeout(() => this.#poll(), INTERVAL);
+    this.#services = services.status === 'fulfilled' ? services.value : null;
     this.#fleet = fleet.status === 'fulfilled' ? fleet.value : null;
     this.#overview = rollouts.status === 'fulfilled' ? rollouts.value : null;
     this.#failures = failures.status === 'fulfilled' ? failures.value : [];
 
     const unreached = this.#fleet?.unreached.join(', ');
     showMessage(part('notice'), [
+      services.status === 'rejected' && explain(services.reason, 'services'),
       fleet.status === 'rejected' && explain(fleet.reason, 'hosts'),
       rollouts.status === 'rejected' && this.#place.list === 'rollouts' && explain(rollouts.reason, 'rollouts'),
       unreached && `${this.#fleet?.member} gets no reports from ${unreached}. Workers that report there may be missing or shown as silent.`,
     ].filter(Boolean).join(' '));
-    if (fleet.status === 'fulfilled') this.#connection('live');
-    else this.#connection(fleet.reason.status === 401 ? 'denied' : 'interrupted');
+    const main = showsServices ? services : fleet;
+    if (main.status === 'fulfilled') this.#connection('live');
+    else this.#connection(main.reason.status === 401 ? 'denied' : 'interrupted');
     this.#draw();
   }
 
   #draw() {
     const place = this.#place;
     if (!place) return;
-    const list = this.#makeList(place.list);
+    const page = this.#createPage(place);
     const focused = this.#listLinks().find((link) => link === document.activeElement);
     const name = focused?.textContent;
-    patch(part('table'), list ? [this.#createContent(list, place)] : []);
+    patch(part('table'), page?.nodes ?? []);
     // Rows are reused by position, and a host moves when its level changes.
     if (focused && (!focused.isConnected || focused.textContent !== name)) {
       this.#listLinks().find((link) => link.textContent === name)?.focus({ preventScroll: true });
     }
-    setText(part('count'), list?.summary ?? (part('notice').hidden ? 'Reading the reports.' : ''));
+    setText(part('count'), page?.summary ?? (part('notice').hidden ? 'Reading the reports.' : ''));
     this.#drawPanel(this.#fleet ? place.host : '');
+    scrollLogs();
+  }
+
+  /** @type {(place: Place) => {nodes: HTMLElement[], summary: string} | null} */
+  #createPage(place) {
+    const wanted = this.#filter.value.trim().toLowerCase();
+    let page;
+    if (place.list === 'services') {
+      page = this.#services && { nodes: createServices(this.#services, wanted), summary: summarizeServices(this.#services) };
+    } else {
+      const list = this.#makeList(place.list);
+      page = list && { nodes: this.#createContent(list, place, wanted), summary: list.summary };
+    }
+
+    if (page?.nodes.length === 0) {
+      page.nodes.push(element('p', { class: 'empty' }, wanted ? 'Nothing matches the filter.' : EMPTY[place.list]));
+    }
+    return page;
   }
 
   /** @type {(name: string) => List | null} */
@@ -158,16 +190,14 @@ export class HostsView {
     return hosts ? LISTS[name](hosts) : null;
   }
 
-  /** @type {(list: List, place: Place) => HTMLElement} */
-  #createContent(list, place) {
-    const wanted = this.#filter.value.trim().toLowerCase();
+  /** @type {(list: List, place: Place, wanted: string) => HTMLElement[]} */
+  #createContent(list, place, wanted) {
     /** @param {import('./elements.js').Content[]} parts */
     const matches = (parts) => parts.some((one) => (one instanceof Node ? one.textContent : one)?.toLowerCase().includes(wanted));
     const groups = list.groups
       .map(({ title, rows }) => ({ title, rows: rows.filter(({ host, cells }) => matches([host, ...title ?? [], ...cells])) }))
       .filter(({ rows }) => rows.length > 0);
-    if (groups.length > 0) return createTable({ ...list, groups }, place);
-    return element('p', { class: 'empty' }, wanted ? 'Nothing matches the filter.' : EMPTY[place.list]);
+    return groups.length > 0 ? [createTable({ ...list, groups }, place)] : [];
   }
 
   /** @param {string | undefined} name */
@@ -183,7 +213,7 @@ export class HostsView {
   }
 
   #listLinks() {
-    return [.../** @type {NodeListOf<HTMLElement>} */ (part('table').querySelectorAll('[data-host] th a'))];
+    return [.../** @type {NodeListOf<HTMLElement>} */ (part('table').querySelectorAll('[data-host] th a, .instances a'))];
   }
 
   /** @param {number} step */

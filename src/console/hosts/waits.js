@@ -72,11 +72,13 @@ function describeBlocker({ reason, command, consequence }) {
 
 /** @type {(instance: import('./api.js').Instance, overview: Overview) => Row} */
 function createInstanceRow({ host, key, health }, { rollouts, out = [] }) {
+  const registrations = rollouts.flatMap(({ hosts }) => hosts).filter(({ name }) => name === host);
+  const isInGoodTurn = registrations.some(({ hasTurn, phase }) => hasTurn && phase === 'changing');
+  if (isInGoodTurn && health !== 'silent') return { host, level: 'unknown', cells: ['out during a turn', createLines([key])] };
+
   const isLost = health === 'failed' || health === 'silent';
   const isOut = out.some((entry) => entry.host === host);
-  const hasUnfinishedChange = rollouts
-    .flatMap(({ hosts }) => hosts)
-    .some(({ name, hasTurn, reason, serviceFault }) => name === host && (hasTurn || reason || serviceFault));
+  const hasUnfinishedChange = registrations.some(({ hasTurn, reason, serviceFault }) => hasTurn || reason || serviceFault);
 
   /** @type {Content[]} */
   const lines = [key];

@@ -4,6 +4,7 @@
 import { formatCount, formatPlural, formatSeconds, setText } from '../dom.js';
 import { createRow, fitColumn, remaining } from '../listing.js';
 import { Rows } from '../rows.js';
+import { MASK, isSecret, readSecretMarks } from '../secrets.js';
 import { listLeases, readLease } from './api.js';
 import { toEscaped, toPreview } from './bytes.js';
 import { part, typed } from './elements.js';
@@ -111,13 +112,14 @@ export class Listing {
 /** @type {(place: Place, start: string | undefined, shown: Item[]) => Promise<Page>} */
 async function readKeys(place, start, shown) {
   const { rows, ...page } = await readPage(place, start, shown.flatMap(({ read }) => read ?? []));
+  await readSecretMarks();
   const items = rows.map(({ first, folder, count }) => {
     if (count > 1) {
       const cells = [toEscaped(folder), formatPlural(count, 'key'), '', ''];
       return { key: folder, href: toHash({ list: 'keys', prefix: folder }), cells: () => cells, isFolder: true };
     }
     const { key, value, lease, modified } = first;
-    const cells = [toEscaped(key), toPreview(value), formatLease(lease), String(modified)];
+    const cells = [toEscaped(key), isSecret('v3', key) ? MASK : toPreview(value), formatLease(lease), String(modified)];
     return { key, href: toHash({ ...place, key, lease: 0n }), cells: () => cells, read: first };
   });
   return { ...page, items };

@@ -4,6 +4,7 @@
 import { element, formatBytes, formatCount, formatSeconds, setText } from '../dom.js';
 import { remaining } from '../listing.js';
 import { RecordedChanges } from '../recorded.js';
+import { SecretSwitch, isSecret, readSecretMarks } from '../secrets.js';
 import { parseJson, showValue } from '../value.js';
 import { readLease, readRange } from './api.js';
 import { toEscaped, toText } from './bytes.js';
@@ -27,6 +28,7 @@ export class Panel {
   #editor;
   #history;
   #recorded = new RecordedChanges('v3');
+  #secret = new SecretSwitch(part('key'));
   #actions;
 
   /** @param {{changed: () => void, closed: () => void}} actions */
@@ -57,6 +59,7 @@ export class Panel {
     this.#current = null;
     this.#requests += 1;
     this.#showForm(false);
+    this.#secret.reset();
     this.#history.reset(place.key ?? '');
     this.#recorded.reset(place.key ?? '');
     part('key').hidden = true;
@@ -73,7 +76,9 @@ export class Panel {
     const id = key ? current?.lease : named;
     // A lease is read through the leader; without one, the key is still shown.
     const lease = id ? await readLease(id, !key).catch((error) => (key ? null : Promise.reject(error))) : null;
+    if (key) await readSecretMarks();
     if (request !== this.#requests) return;
+    this.#secret.update(key ? isSecret('v3', key) : false);
     const isSame = !part('key').hidden && current?.modified === this.#current?.modified;
     [this.#current, this.#lease] = [current, lease];
     setText(part('key-name'), key ? toEscaped(key) : `Lease ${formatLease(named ?? 0n)}`);

@@ -1,4 +1,4 @@
-//! `/mod/dashboard/`: the files of the console.
+//! `/mod/dashboard/`: the files of the console, and the keys that it masks.
 
 use hyper::HeaderMap;
 use hyper::header::{
@@ -6,7 +6,10 @@ use hyper::header::{
     REFERRER_POLICY, X_CONTENT_TYPE_OPTIONS,
 };
 
+use crate::access::Principal;
+use crate::api::Api;
 use crate::console::{self, File};
+use crate::http::ApiState;
 use crate::http::reply::{self, Reply};
 
 /// The path of the page.
@@ -28,6 +31,15 @@ pub(crate) fn handle(name: &str, request: &HeaderMap) -> Reply {
         None => reply::redirect(PAGE).unwrap_or_else(reply::not_found),
         Some(name) => File::find(name).map_or_else(reply::not_found, |file| send(file, request)),
     }
+}
+
+/// Lists the secret keys and prefixes of both keyspaces, as far as they concern the caller.
+pub(crate) fn list_secrets(api: &ApiState, caller: &Principal) -> Reply {
+    let marks = serde_json::json!({
+        "v2": api.service.list_secret_marks(caller, Api::V2),
+        "v3": api.service.list_secret_marks(caller, Api::V3),
+    });
+    reply::json(marks.to_string().into_bytes())
 }
 
 /// Sends a file, or reports that the browser has it. The browser asks each time, so that a page never runs with the

@@ -132,6 +132,12 @@ impl Store {
         }
     }
 
+    /// Lists all secret keys and prefixes, without a trailing slash.
+    pub(crate) fn list_secret_marks(&self, api: Api) -> Vec<String> {
+        let marks = self.audit.head.prefixes[api as usize].secret.iter();
+        marks.map(str::to_owned).collect()
+    }
+
     fn list_secrets_below(&self, api: Api, key: &str, rights: &KeyRights<'_>) -> Vec<String> {
         let marks = self.audit.head.prefixes[api as usize].secret.iter();
         let listed = marks.filter(|mark| {

@@ -1,0 +1,91 @@
+// @ts-check
+// The view of the services. The member computes it, so that "etcdctl status SITE" says the same.
+
+import { element, formatCount, formatPlural } from '../dom.js';
+import { createMark, toHash } from './elements.js';
+import { createLog } from './log.js';
+import { createAdvice } from './waits.js';
+
+/**
+ * @typedef {import('./api.js').ServiceView} ServiceView
+ * @typedef {import('./api.js').Service} Service
+ */
+
+const COLUMNS = ['Service', 'Condition', 'Healthy', 'Applied', 'Hosts'];
+const LEVELS = ['problem', 'warning', 'ok'];
+
+/** The states that get a green mark. Any other state without a fault gets a neutral one. */
+const GOOD = ['healthy', 'applied'];
+
+/** The number of hosts that a row names. */
+const HOSTS_MAX = 8;
+
+/** @type {(subject: {level: import('./api.js').Level, state: string}) => import('./api.js').Level | 'unknown'} */
+const toMarkLevel = ({ level, state }) => (level === 'ok' && !GOOD.includes(state) ? 'unknown' : level);
+
+/** @type {<T extends {level: string}>(subjects: T[]) => T[]} */
+const sortByLevel = (subjects) => LEVELS.flatMap((level) => subjects.filter((subject) => subject.level === level));
+
+/**
+ * Creates the findings and the table, as far as they contain the lower-case text `wanted`.
+ * @type {(view: ServiceView, wanted: string) => HTMLElement[]}
+ */
+export function createServices({ services, findings }, wanted) {
+  /** @param {HTMLElement} node */
+  const matches = (node) => node.textContent?.toLowerCase().includes(wanted);
+  const items = findings.map(createFinding).filter(matches);
+  const rows = sortByLevel(services).map(createRow).filter(matches);
+  if (items.length + rows.length === 0) return [];
+
+  const head = element('tr', {}, ...COLUMNS.map((title) => element('th', { scope: 'col' }, title)));
+  return [
+    element('ul', { class: 'findings', 'aria-label': 'Faults and changes' }, ...items),
+    element('table', {}, element('thead', {}, head), element('tbody', {}, ...rows)),
+  ];
+}
+
+/** @param {ServiceView} view */
+export function summarizeServices({ services }) {
+  const faulty = services.filter(({ level }) => level === 'problem').length;
+  return formatPlural(services.length, 'service') + (faulty > 0 ? `, ${formatCount(faulty)} with a problem` : '');
+}
+
+/** @type {(finding: import('./api.js').Finding) => HTMLElement} */
+function createFinding({ services, level, text, output, advice }) {
+  return element(
+    'li',
+    { 'data-level': level },
+    createMark(level === 'ok' ? 'unknown' : level, element('strong', {}, services.join(', ')), `: ${text}`),
+    output && createLog(output),
+    ...advice.map(({ purpose, command }) => createAdvice(purpose[0].toUpperCase() + purpose.slice(1), command)),
+  );
+}
+
+/** @type {(service: Service) => HTMLElement} */
+function createRow(service) {
+  const { name, site, state, healthy, expected, applied, hosts } = service;
+  const title = createMark(toMarkLevel(service), element('strong', {}, name), site && element('span', { class: 'hint' }, ` in ${site}`));
+  const cells = [
+    state,
+    expected > 0 ? `${formatCount(healthy)} of ${formatCount(expected)}` : null,
+    applied && `change ${applied.change}${applied.commit ? ` (commit ${applied.commit})` : ''}`,
+    createHosts(hosts),
+  ];
+
+  return element(
+    'tr',
+    { 'data-service': name },
+    element('th', { scope: 'row' }, title),
+    ...cells.map((cell, index) => element('td', { 'data-column': COLUMNS[index + 1] }, cell)),
+  );
+}
+
+/** @type {(hosts: Service['hosts']) => HTMLElement} */
+function createHosts(hosts) {
+  const marks = sortByLevel(hosts).slice(0, HOSTS_MAX).map((host) => {
+    const link = element('a', { href: toHash({ list: 'services', host: host.name }) }, host.name);
+    return createMark(toMarkLevel(host), link, ` ${host.state}`);
+  });
+  const omitted = hosts.length - marks.length;
+  return element('div', { class: 'instances' }, ...marks, omitted > 0 ? `and ${formatCount(omitted)} more` : null);
+}

@@ -1,0 +1,63 @@
+// @ts-check
+// Masks the values of secret keys against onlookers. The user's role decides what the page can read.
+
+import { ApiError, send } from './api.js';
+import { element, setText } from './dom.js';
+import { fromText } from './v3/bytes.js';
+
+export const MASK = '••••••••';
+
+/** The time limit of a request, in milliseconds. */
+const TIMEOUT = 10_000;
+
+/** @type {{v2: string[], v3: string[]} | null} The secret keys and prefixes. Null masks all values. */
+let marks = null;
+
+/** Reads which keys are secret. Call it between reading values and showing them, because a write can add a mark. */
+export async function readSecretMarks() {
+  try {
+    const { v2, v3 } = await (await send('secrets', { signal: AbortSignal.timeout(TIMEOUT) })).json();
+    marks = { v2, v3: v3.map(fromText) };
+  } catch (error) {
+    // A worker may have passed the request to a member of an older release.
+    const isUnsupported = error instanceof ApiError && error.status === 404;
+    marks = isUnsupported ? marks ?? { v2: [], v3: [] } : null;
+  }
+}
+
+/** @type {(api: 'v2' | 'v3', key: string) => boolean} */
+export const isSecret = (api, key) => marks?.[api].some((mark) => `${key}/`.startsWith(`${mark}/`)) ?? true;
+
+/** The button that shows and hides the values in the panel of a secret key. */
+export class SecretSwitch {
+  #panel;
+  #isSecret = false;
+  #isShown = false;
+  #button = element('button', { type: 'button', class: 'reveal', click: () => this.#show(!this.#isShown) });
+
+  /** @param {HTMLElement} panel */
+  constructor(panel) {
+    this.#panel = panel;
+    panel.querySelector('.view-head')?.append(this.#button);
+    panel.querySelector('.value')?.after(element('p', { class: 'mask hint' }, `${MASK} This value is secret.`));
+  }
+
+  /** @param {boolean} isSecretKey */
+  update(isSecretKey) {
+    this.#isSecret = isSecretKey;
+    this.#show(this.#isShown);
+  }
+
+  /** Masks the values again, before the panel shows another key. */
+  reset() {
+    this.#show(false);
+  }
+
+  /** @param {boolean} isShown */
+  #show(isShown) {
+    this.#isShown = isShown;
+    this.#panel.classList.toggle('masked', this.#isSecret && !isShown);
+    this.#button.hidden = !this.#isSecret;
+    setText(this.#button, isShown ? 'Hide' : 'Show');
+  }
+}

@@ -673,6 +673,18 @@ print_block() {
     code' | sed "s/10\.0\.0\./$HOSTS_NET.1/g"
 }
 
+# The cloud-config of the README opens the member to the network.
+case_quick_start() {
+  boot_new h1
+  rm -r "$(host_disk h1)/etc/credstore"
+  install h1
+  within 20 is_active h1 etcd
+  guide h1 readme/user-data
+  guide h1 readme/configure >/dev/null
+  is hello host_run h1 etcdctl set /message hello
+  is hello host_run h1 etcdctl -C "$(host_address h1):4001" get /message
+}
+
 # The sections of the documentation on the package, on hooks and on cloud-config.
 case_readme() {
   local unit path
@@ -683,7 +695,7 @@ case_readme() {
   # The packages are built already.
   mkdir "$(host_disk h2)/root/packaging"
   ln -s /usr/bin/true "$(host_disk h2)/root/packaging/build"
-  host_run h2 "set -e; cd /root; export PAGER=cat; $(print_block README.md "Install it" 1)
+  host_run h2 "set -e; cd /root; export PAGER=cat; $(print_block README.md "etcd as a system service" 1)
     $(print_block docs/install.md "Install it" 1)" >"$HOSTS_STATE/h2/apt" 2>&1 ||
     { cat "$HOSTS_STATE/h2/apt" >&2; fail "not installed"; }
   within 20 is_active h2 etcd

@@ -1,5 +1,5 @@
 # The case `files` of tests/system/run: hosts have exactly the files that git names. sudo, nginx, dpkg and systemd are the judges.
-# It boots the hosts of docs/guides/ with their packaged units: the member h1, and the workers h4 and h5.
+# It boots the hosts of docs/fleet.md with their packaged units: the member h1, and the workers h4 and h5.
 #
 # shellcheck shell=bash
 
@@ -78,7 +78,7 @@ files_serves() { [ "$(host_run "$1" curl -s -m 5 'http://127.0.0.1:{80,8001,8002
 case_files() {
   local host commands
   commands="sed -i -E '/peers: .*:7001|cluster-size/d; s/(peers: [^,]*),.*/\\1]/' fleet-*.yaml"
-  commands+=$'\n'$(guide_text fleet/secret)$'\n'$(guide_text fleet/user-data)
+  commands+=$'\n'$(guide_text example/secret)$'\n'$(guide_text example/user-data)
   fleet_make_disks "$commands" member member member worker worker
   for host in h4 h5; do
     systemctl --root "$(host_disk "$host")" enable --quiet nginx 2>/dev/null

@@ -1,4 +1,4 @@
-# Cases of tests/system/run: the example of docs/guides/fleet.md. h1 to h3 are members, h4 and h5 workers, h6 the load balancer.
+# Cases of tests/system/run: the example of docs/fleet.md. h1 to h3 are members, h4 and h5 workers, h6 the load balancer.
 #
 # shellcheck shell=bash
 
@@ -23,7 +23,7 @@ fleet_make_disks() {
   export HOSTS_BASE
   for role in 1 2 3 4 5 6; do install_on_disk "h$role"; done
   work=$(host_disk h1)/root/fleet
-  HOME=/root chroot "$(host_disk h1)" sh -ec "$(guide_text fleet/copy)"
+  HOME=/root chroot "$(host_disk h1)" sh -ec "$(guide_text example/copy)"
   sed -i "s/10\.0\.0\./$HOSTS_NET.1/g
     s,exec sleep infinity,exec 9>/shared/job >>/shared/log; flock -n 9 || echo overlap; hostname; &," "$work"/{fleet-*.yaml,site/job/job.sh.j2}
   chroot "$(host_disk h1)" sh -ec "cd /root/fleet; $1" >/dev/null

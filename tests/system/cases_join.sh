@@ -1,4 +1,4 @@
-# The case `join` of tests/system/run: four running servers follow docs/guides/fleet.md, without cloud-init.
+# The case `join` of tests/system/run: four running servers join the fleet of docs/fleet.md, without cloud-init.
 # h1 to h3 become members, and h4 a worker. h3 and h4 run Debian's nginx, and join the group `static`. h6 is the laptop.
 #
 # shellcheck shell=bash
@@ -19,10 +19,10 @@ join_make_disks() {
   for host in h3 h4; do systemctl --root "$(host_disk "$host")" enable --quiet nginx 2>/dev/null; done
 
   site_make_laptop h1 h2 h3 h4
-  HOME=/root chroot "$(host_disk h6)" sh -ec "$(guide_text fleet/copy)
+  HOME=/root chroot "$(host_disk h6)" sh -ec "$(guide_text example/copy)
     sed -i 's/10\.0\.0\./$HOSTS_NET.1/g' fleet-*.yaml
-    $(guide_text fleet/secret)
-    $(guide_text fleet/user-data)" >/dev/null
+    $(guide_text example/secret)
+    $(guide_text example/user-data)" >/dev/null
   cp "$SYSTEM_DEB" "$(host_disk h6)/root/fleet/oxetcd_new.deb"
 }
 
@@ -46,14 +46,14 @@ case_join() {
   for host in h1 h2 h3 h4 h6; do host_wait "$host"; done
   runs=$(join_print_nginx_runs)
 
-  is 3 grep -cE '(scp|ssh) ' <<<"$(guide_text fleet/join)"
-  GUIDE_SETUP='cd fleet' guide h6 fleet/join >/dev/null
+  is 3 grep -cE '(scp|ssh) ' <<<"$(guide_text hooks/join)"
+  GUIDE_SETUP='cd fleet' guide h6 hooks/join >/dev/null
   for host in h1 h2 h3; do within 120 has_voters "$host" 3; done
-  within 60 guide h6 fleet/joined
-  guide h6 fleet/laptop >/dev/null
+  within 60 guide h6 hooks/joined
+  guide h6 example/laptop >/dev/null
   within 60 fleet_has_groups h3 h4
 
-  for block in fleet/fetch fleet/hook fleet/keys fleet/compare fleet/adopt fleet/announcer fleet/announce; do
+  for block in hooks/fetch hooks/hook hooks/keys hooks/compare hooks/adopt hooks/announcer hooks/announce; do
     site_guide alice "$block" >/dev/null
   done
   within 30 join_announces h3 h4
@@ -131,7 +131,7 @@ scenario_join_unverified() {
 
 scenario_join_retire() {
   local host block
-  for block in fleet/last-hook fleet/stop fleet/remove; do site_guide alice "$block" >/dev/null; done
+  for block in hooks/last-hook hooks/stop hooks/remove; do site_guide alice "$block" >/dev/null; done
 
   within 30 join_announces
   for host in h3 h4; do

@@ -1,5 +1,5 @@
 # The case `loading` of tests/system/run: a change counts only once nginx, HAProxy, systemd and the cluster have accepted it.
-# It boots the example of docs/guides/ with one member, h1. h4 and h5 are backends. h6 runs nginx, and HAProxy at port 81.
+# It boots the example of docs/fleet.md with one member, h1. h4 and h5 are backends. h6 runs nginx, and HAProxy at port 81.
 #
 # shellcheck shell=bash
 
@@ -47,7 +47,7 @@ loading_print_haproxy_hook() {
 case_loading() {
   local host commands
   commands="sed -i -E '/peers: .*:7001|cluster-size/d; s/(peers: [^,]*),.*/\\1]/' fleet-*.yaml"
-  commands+=$'\n'$(guide_text fleet/secret)$'\n'$(guide_text fleet/user-data)
+  commands+=$'\n'$(guide_text example/secret)$'\n'$(guide_text example/user-data)
   fleet_make_disks "$commands" member member member worker worker balancer
   echo 'proxy_next_upstream off;' >"$(host_disk h6)/etc/nginx/conf.d/no-retries.conf"
   for host in h1 h4 h5 h6; do host_start "$host"; done
@@ -123,7 +123,7 @@ scenario_loading_refused_announcement() {
   local addition='/hook.yaml/a\    api: !file api/hook.yaml
     /vars.yml/a\    api/vars.yml: !file api/vars.yml'
   loading_admin 'mkdir -p api; echo "port: 8081" >api/vars.yml'
-  GUIDE_SETUP='cd /root/fleet/site' guide h1 services-and-jobs/hook
+  GUIDE_SETUP='cd /root/fleet/site' guide h1 hooks/api-hook
   loading_edit api/hook.yaml /^verify:/d
 
   # Each undo leaves the files on one host, so a later attempt has no command to run there.

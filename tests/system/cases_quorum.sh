@@ -67,7 +67,7 @@ END
 case_quorum() {
   local host commands job boot stops reason='h4 is silent, and /services/kv must keep 2 of 3 instances healthy'
   commands="sed -i -E '/peers: .*:7001|cluster-size|locksmith:/d; s/(peers: [^,]*),.*/\\1]/; s,/services/web/,/services/kv/,' fleet-*.yaml"
-  commands+=$'\n'$(guide_text fleet/secret)$'\n'$(guide_text fleet/user-data)
+  commands+=$'\n'$(guide_text example/secret)$'\n'$(guide_text example/user-data)
   fleet_make_disks "$commands" member worker worker worker
   stops=$(fleet_shared)/stops
   for host in h2 h3 h4; do quorum_add_service "$host"; done

@@ -1,4 +1,4 @@
-# Cases of tests/system/run: drains and reboots in the fleet of docs/guides/fleet.md. h1 to h3 are members, h4 and h5 workers.
+# Cases of tests/system/run: drains and reboots in the fleet of docs/fleet.md. h1 to h3 are members, h4 and h5 workers.
 #
 # shellcheck shell=bash
 
@@ -60,13 +60,13 @@ case_reboot() {
   local host first boots hosts=(h1 h2 h3 h4 h5)
   # Without the window and the automatic reboots of the example.
   fleet_make_disks "sed -i '/locksmith:/d; /etcd-reboot.path/,+1d' fleet-*.yaml
-    $(guide_text fleet/secret)
-    $(guide_text fleet/user-data)" member member member worker worker
+    $(guide_text example/secret)
+    $(guide_text example/user-data)" member member member worker worker
   boots=$(fleet_shared)/boots
   for host in "${hosts[@]}"; do reboot_add_witness "$host" && host_start "$host"; done
   for host in h1 h2 h3; do within 120 has_voters "$host" 3; done
   within 120 fleet_has_groups h4 h5
-  guide h1 fleet/configure >/dev/null
+  guide h1 example/configure >/dev/null
   within 120 reboot_announces h4 h5
   host_run h1 etcdctl rollout wait /config/web --timeout 120s >/dev/null
   host_run h1 etcdctl host add witness --role root --dir /shared/client >/dev/null

@@ -1,4 +1,4 @@
-# The case `site` of tests/system/run: it boots the example of docs/guides/, for the scenarios of cases_site_*.sh.
+# The case `site` of tests/system/run: it boots the example of docs/fleet.md, for the scenarios of cases_site_*.sh.
 # h1 to h3 are members, and h4 and h5 backends. h6 is the load balancer, and stands in for the laptop and for CI.
 #
 # shellcheck shell=bash
@@ -84,7 +84,7 @@ site_make_laptop() {
   for host; do
     command install -D -m 600 "$home/.ssh/id_ed25519.pub" "$(host_disk "$host")/root/.ssh/authorized_keys"
   done
-  { guide_text fleet/variables; echo 'cd ~/fleet/site'; } >"$home/alice.env"
+  { guide_text example/variables; echo 'cd ~/fleet/site'; } >"$home/alice.env"
   sed s/alice/ci/g "$home/alice.env" >"$home/ci.env"
 }
 
@@ -180,9 +180,9 @@ site_poll() {
 # The workers boot before the members, and all of them before there are keys.
 case_site() {
   local host poller polls=$HOSTS_STATE/h1/polls commands
-  commands=$(guide_text fleet/secret)
+  commands=$(guide_text example/secret)
   is 3 grep -c . <<<"$commands"
-  commands+=$'\n'$(guide_text fleet/user-data)
+  commands+=$'\n'$(guide_text example/user-data)
   fleet_make_disks "$commands" member member member worker worker balancer
   mv "$(host_disk h1)/root/fleet" "$(host_disk h6)/root"
   site_make_laptop h1 h2 h3 h4 h5
@@ -205,13 +205,13 @@ case_site() {
   done
   kill "$poller"
   within 60 fleet_has_groups h4 h5 h6
-  within 60 guide h6 fleet/hosts
-  guide h6 fleet/laptop >/dev/null
-  site_guide alice fleet/configure >/dev/null
-  site_guide alice fleet/balancer >/dev/null
-  site_guide alice changing-configuration/ci >/dev/null
+  within 60 guide h6 example/hosts
+  guide h6 example/laptop >/dev/null
+  site_guide alice example/configure >/dev/null
+  site_guide alice example/balancer >/dev/null
+  site_guide alice hooks/ci >/dev/null
   within 120 site_serves "says hello" h4 h5
   site_apply -m Unchanged >/dev/null
   # doctor reports one slow write for up to 120 s.
-  within 150 site_guide alice fleet/check
+  within 150 site_guide alice example/check
 }

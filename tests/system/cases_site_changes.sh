@@ -7,10 +7,10 @@ scenario_site_apply() {
   local before said=$HOSTS_STATE/h6/said applying new=new$RANDOM
   before=$(site_page)
   local greetings=("hello=${before##* }" "welcome=$new")
-  site_guide ci changing-configuration/value "${greetings[@]}" >/dev/null
+  site_guide ci hooks/value "${greetings[@]}" >/dev/null
   site_start_load
   site_hold
-  site_guide ci changing-configuration/apply "${greetings[@]}" >"$said" &
+  site_guide ci hooks/apply "${greetings[@]}" >"$said" &
   applying=$!
   within 60 site_has_events down 1
   within 10 site_has_hooks "waiting for its turn" 1
@@ -27,7 +27,7 @@ scenario_site_apply() {
 
 # A greeting for one host changes the files of no other.
 scenario_site_canary() {
-  site_guide alice changing-configuration/canary >/dev/null
+  site_guide alice hooks/canary >/dev/null
   cp -r "$(host_disk h4)/root/site" "$(host_disk h5)/root"
   says "$(print_failure 6 host_run h5 etcdctl diff /root/site/values.yaml --render)" 'web.env would not change'
   site_edit values.yaml /howdy/d
@@ -83,11 +83,11 @@ scenario_site_two_hooks() {
 # The service may stop as soon as `host drain` has returned. SIGKILL gives the announcer no time to make up for an early return.
 scenario_site_drain() {
   site_start_load
-  site_guide alice maintenance/drain >/dev/null
+  site_guide alice maintenance/drain 'h3  ...=h4  worker  ...' h3=h4 >/dev/null
   host_run h4 systemctl kill -s KILL web
   fleet_serves h5 || fail "nginx still has the drained backend"
   within 30 site_has_events down 1
-  site_guide alice maintenance/resume >/dev/null
+  site_guide alice maintenance/resume h3=h4 >/dev/null
   site_check_no_outage ""
 }
 
@@ -111,18 +111,19 @@ site_has_rebooted() { host_run "$1" test ! -e /run/before-reboot; }
 
 # All members and backends ask for a reboot while one backend is down in its turn.
 scenario_site_reboot() {
-  local host applying new=new$RANDOM hosts=(h4 h5 h1 h2 h3)
+  local host applying addresses new=new$RANDOM hosts=(h4 h5 h1 h2 h3)
+  addresses=$(for host in "${hosts[@]}"; do host_address "$host"; done | xargs)
   site_greet "$new"
   for host in "${hosts[@]}" h6; do host_run "$host" touch /run/before-reboot; done
   site_start_load
   site_apply >/dev/null &
   applying=$!
   within 60 site_has_events down 1
-  site_guide alice maintenance/reboot >/dev/null
+  site_guide alice maintenance/reboot "h1 h2 h3=$addresses" >/dev/null
   wait "$applying"
   for host in "${hosts[@]}"; do within 240 site_has_rebooted "$host"; done
   within 120 host_run h1 "etcdctl reboot --status | grep -x 'Available: 1'"
-  within 30 site_guide alice maintenance/rebooted
+  within 30 site_guide alice maintenance/rebooted "h1 h2 h3=$addresses"
   site_check_no_outage "$new"
   is 1 site_count_down
   # The reboot may end the command before it has returned.
@@ -161,7 +162,7 @@ scenario_site_bad_value() {
   before=$(site_page)
   site_start_prometheus
   site_start_load
-  said=$(site_guide alice changing-configuration/bad-value)
+  said=$(site_guide alice hooks/bad-value)
   says "$said" "/services/web/$(site_first_down) has died"
   within 60 site_has_hooks "rolled back" 1
   within 60 site_has_hooks halted 1
@@ -172,7 +173,7 @@ scenario_site_bad_value() {
   within 60 site_has_alert EtcdHostFailing hook
   is $'LISTEN=0.0.0.0\nLISTEN=0.0.0.0' grep -h LISTEN "$HOSTS_STATE"/h[45]/root/etc/web.env
   id=$(sed -n 's/.*history --show //p' <<<"$said")
-  site_guide alice changing-configuration/undo "15=$id" >/dev/null
+  site_guide alice hooks/undo "15=$id" >/dev/null
   is "" site_ci 'etcdctl diff values.yaml'
   site_check_one_failed "$said" "$before"
   site_check_requests
@@ -195,7 +196,7 @@ scenario_site_bad_template() {
   local before said bad undo message="Rename $RANDOM"
   before=$(site_page)
   site_start_load
-  said=$(site_guide ci changing-configuration/bad-template "Rename a variable=$message")
+  said=$(site_guide ci hooks/bad-template "Rename a variable=$message")
   is "" site_ci 'etcdctl diff values.yaml'
   read -r bad undo < <(sed -n 's/^change \([0-9]*\):.*/\1/p' <<<"$said" | xargs)
   says "$(host_run h3 etcdctl history /config/web)" "^$bad .* ci .*web.env .*$message" "^$undo .* ci .*web.env .*$bad"

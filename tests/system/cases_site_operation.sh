@@ -36,7 +36,7 @@ scenario_site_lost_laptop() {
   host_run h6 'cd; cp -rT fleet/alice fleet/thief; sed s/alice/thief/g alice.env >thief.env'
   site_as thief 'etcdctl get /secrets/web/password' >/dev/null
   guide h1 fleet/revoke >/dev/null
-  guide h6 fleet/laptop >/dev/null
+  guide h6 example/laptop >/dev/null
   site_as alice 'etcdctl get /secrets/web/password' >/dev/null
   says "$(print_failure 2 site_as thief 'etcdctl get /secrets/web/password')" 'access is refused'
 }
@@ -47,7 +47,7 @@ scenario_site_maintenance() {
   id=$(host_run h4 cat /etc/machine-id)
   host_run h4 etcdctl set "$lock/hosts/$id" '{"name":"h4","worker":true}' >/dev/null
   host_run h4 etcdctl set "$lock/semaphore" "{\"semaphore\":0,\"max\":1,\"holders\":[\"$id\"]}" >/dev/null
-  site_guide alice maintenance/release >/dev/null
+  site_guide alice maintenance/release h3=h4 >/dev/null
   within 10 reboot_is_free
   is_active h1 etcd-backup.timer
   for host in h1 h4; do
@@ -86,12 +86,12 @@ scenario_site_crashed_leader() {
   # The load shares the round robin, so a few requests may all reach one backend.
   FLEET_REQUESTS=40 fleet_serves h4 h5 || fail "a backend was lost with the leader"
   fleet_job_runs_on "$first" || fail "the job was lost with the leader"
-  within 30 guide "$second" services-and-jobs/waiting "h4=$first"
-  guide "$first" services-and-jobs/stop "h5=$second" >/dev/null
+  within 30 guide "$second" services-and-jobs/waiting "h2=$first"
+  guide "$first" services-and-jobs/stop production.shop=web shop=web "h3=$second" >/dev/null
   guide "$first" services-and-jobs/move
   within 40 fleet_serves "$second"
   within 40 fleet_job_runs_on "$second"
-  guide "$first" services-and-jobs/start
+  guide "$first" services-and-jobs/start shop=web
   host_heal "$leader"
   host_start "$leader"
   within 120 has_voters "$leader" 3
@@ -124,10 +124,10 @@ scenario_site_disaster() {
   for host in h1 h2 h3; do host_run "$host" systemctl stop etcd-backup.timer; done
   host_run h1 etcdctl set /secrets/other/password kept >/dev/null
   guide h6 backup/save
-  backup=etcd-20260131T040000Z.snap=$(host_run h6 'ls ~/fleet/etcd-backup | tail -n 1')
+  backup=etcd-20260131T040000Z.snap=$(host_run h6 'ls ~/etcd-backup | tail -n 1')
   site_guide alice backup/status "$backup" >/dev/null
   host_run h1 'etcdctl rm --recursive /secrets/other && rm /var/lib/etcd-backup/*.snap'
-  site_guide alice backup/import "$backup" /secrets/web=/secrets/other >/dev/null
+  site_guide alice backup/import "$backup" /config/app=/secrets/other >/dev/null
   is kept site_as alice 'etcdctl get --consistent /secrets/other/password'
 
   site_empty_members
@@ -150,7 +150,7 @@ scenario_site_disaster() {
   within 60 site_serves "$page" h4 h5
   for host in h1 h2 h3; do host_run "$host" systemctl start etcd-backup.timer; done
   # doctor reports one slow write for up to 120 s.
-  within 150 site_guide alice backup/check
+  within 150 site_guide alice backup/check '4 hosts=6 hosts'
   is "$files" site_print_files h4 h5
   says "$(host_run h2 etcdctl history /config/web)" 'First configuration'
 }

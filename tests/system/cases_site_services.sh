@@ -10,14 +10,14 @@ site_print_api_runs() {
 
 site_has_api_starts() { [ "$(host_run "$1" journalctl -o cat -u api | grep -c '^Started ')" = "$2" ]; }
 
-# site_add_api: add the service as the guide does, and let nginx serve it at port 81.
+# site_add_api: add the service, and let nginx serve it at port 81.
 site_add_api() {
-  site_guide alice services-and-jobs/grant >/dev/null
-  site_guide alice services-and-jobs/hook
+  site_guide alice hooks/api-grant >/dev/null
+  site_guide alice hooks/api-hook
   # The other scenarios test the hold, which would take 10 s of each change here.
   site_as alice 'echo "healthy-for: 0" >>api/hook.yaml'
-  site_guide alice services-and-jobs/add >/dev/null
-  within 30 site_guide alice services-and-jobs/announced
+  site_guide alice hooks/api-add >/dev/null
+  within 30 site_guide alice hooks/api-announced
 
   site_as alice 'cat >api/balancer.yaml' <<'END'
 key: /services/api
@@ -36,7 +36,7 @@ END
 
 site_move_api() {
   local host
-  site_guide alice services-and-jobs/port >/dev/null
+  site_guide alice hooks/api-port >/dev/null
 
   for host in h4 h5; do
     is "$(host_address "$host"):8082" site_as alice "etcdctl get --consistent /services/api/$host"
@@ -65,7 +65,7 @@ site_break_api_verify() {
   local runs said
   runs=$(site_print_api_runs)
   site_edit api/hook.yaml 's,^verify: ,&touch /run/bad-verify; ,'
-  said=$(site_guide alice services-and-jobs/bad-verify)
+  said=$(site_guide alice hooks/api-bad-verify)
   site_edit api/hook.yaml 's,touch /run/bad-verify; ,,'
 
   site_check_undone "$said" bad-verify
@@ -80,7 +80,7 @@ site_break_api_command() {
   site_edit api/hook.yaml "s,$wrong,restart api,"
 
   site_check_undone "$said" bad-command
-  within 30 site_guide alice services-and-jobs/announced
+  within 30 site_guide alice hooks/api-announced
 }
 
 site_retire_api() {
@@ -88,8 +88,8 @@ site_retire_api() {
   site_edit balancer.yaml /api/d
   site_apply_hooks balancer
 
-  site_guide alice fleet/last-hook "${names[@]}"
-  site_guide alice fleet/stop "${names[@]}" >/dev/null
+  site_guide alice hooks/last-hook "${names[@]}"
+  site_guide alice hooks/stop "${names[@]}" >/dev/null
   site_edit workers.yaml /api/d
   site_apply_hooks workers
 
@@ -104,7 +104,7 @@ site_retire_api() {
 
 scenario_site_own_service() {
   local host api_load api_requests=$HOSTS_STATE/h6/api-requests
-  site_guide alice services-and-jobs/list >/dev/null
+  site_guide alice services-and-jobs/list production.shop=web h2=h4 h3=h5 2:8000=4:8080 >/dev/null
   guide h4 services-and-jobs/lock >/dev/null
   site_start_load
   site_add_api

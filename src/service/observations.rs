@@ -73,11 +73,16 @@ pub(super) fn observe_hooks(store: &Store, reports: &Reports) -> HookReports {
         sites: store.list_placements(),
         ..HookReports::default()
     };
+    let cluster = reports.find_cluster_id();
 
     for heard in reports.list_heard() {
         let sender = identify_sender(store, &heard);
         let hooks = heard.report.items.hooks.iter().filter_map(|item| {
-            let progress = item.progress.clone()?;
+            let mut progress = item.progress.clone()?;
+            if let Some(cluster) = &cluster {
+                progress.restrict_to(cluster);
+            }
+
             let scope = &progress.scope;
             let group = Group {
                 api: scope.api,

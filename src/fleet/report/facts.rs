@@ -158,7 +158,13 @@ impl FollowerFacts {
 pub(super) fn bound_progress(progress: &mut HookProgress) {
     let reason = progress.failure.as_mut().map(|failure| &mut failure.reason);
     let wait = progress.order.wait.as_mut().map(|wait| &mut wait.reason);
-    for text in progress.inability.iter_mut().chain(reason).chain(wait) {
+    for text in progress
+        .inability
+        .iter_mut()
+        .chain(reason)
+        .chain(wait)
+        .chain(&mut progress.cluster)
+    {
         clean(text, NAME_BYTES_MAX);
     }
 }

@@ -48,6 +48,24 @@ pub(crate) struct HookProgress {
     /// its command. It is 0 if the hook has never done so, and `None` if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) acted_at: Option<u64>,
+    /// The cluster whose indexes `applied` and `acted_at` are. Only a site's hook reports it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cluster: Option<String>,
+}
+
+impl HookProgress {
+    /// Forgets the last success if its indexes belong to another cluster than `cluster`.
+    pub(crate) fn restrict_to(&mut self, cluster: &str) {
+        if self.cluster.as_ref().is_some_and(|known| known != cluster) {
+            self.applied = 0;
+            self.acted_at = None;
+        }
+    }
+
+    /// Returns whether [`Self::restrict_to`] has forgotten the last success.
+    pub(crate) fn is_of_former_cluster(&self) -> bool {
+        self.cluster.is_some() && self.acted_at.is_none()
+    }
 }
 
 /// A hook's consecutive failed attempts to apply its keys.

@@ -36,6 +36,11 @@ impl Reports {
         }
     }
 
+    /// Returns the ID of this member's cluster, as hosts see it.
+    pub(crate) fn find_cluster_id(&self) -> Option<String> {
+        Some(self.local.cluster?.to_short())
+    }
+
     /// Returns whether this member has started so recently that it may not know all running hosts.
     pub(crate) fn may_lack_hosts(&self, store: &Store) -> bool {
         let uptime = self.led_since.get().map(Instant::elapsed);

@@ -60,7 +60,8 @@ impl Guard {
             has_missing_file: plan.is_guarded() && plan.signature_of_files().contains(&None),
             has_intact_files: self.find_intact().is_some(),
             has_outage: feed.outage.is_some(),
-            is_stale: latest.is_some_and(|prepared| prepared.index < feed.start),
+            is_stale: latest.is_some_and(|prepared| prepared.index < feed.start)
+                || self.has_keys_of_former_cluster(),
             is_suspended: self.prepared.is_none()
                 && self
                     .notify

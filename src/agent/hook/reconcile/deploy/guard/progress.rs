@@ -20,12 +20,42 @@ impl Guard {
     pub(super) fn update_progress(&self, change: impl FnOnce(&mut HookProgress)) {
         self.update(|status| {
             if let Some(progress) = &mut status.progress {
-                change(progress);
                 if self.attempt.plan.hook.site.is_some() {
-                    progress.acted_at = Some(self.attempt.record.site.acted_at);
+                    self.show_effect(progress);
                 }
+                change(progress);
             }
         });
+    }
+
+    /// Adds when a site's hook last altered the host, in the cluster of the rendered keys.
+    fn show_effect(&self, progress: &mut HookProgress) {
+        let record = &self.attempt.record;
+        if let Some(cluster) = self.find_rendered_cluster() {
+            progress.restrict_to(cluster);
+            progress.cluster = Some(cluster.to_owned());
+        } else if progress.cluster.is_none() {
+            progress.cluster.clone_from(&record.cluster);
+        }
+
+        progress.acted_at = if progress.cluster == record.cluster {
+            Some(record.site.acted_at)
+        } else {
+            Some(0)
+        };
+    }
+
+    /// Returns whether a site's files were rendered from the keys of a cluster that is gone.
+    pub(super) fn has_keys_of_former_cluster(&self) -> bool {
+        let clusters = self
+            .find_rendered_cluster()
+            .zip(self.attempt.client.cluster_id());
+        self.attempt.plan.hook.site.is_some()
+            && clusters.is_some_and(|(rendered, present)| rendered != present)
+    }
+
+    fn find_rendered_cluster(&self) -> Option<&str> {
+        self.prepared.as_ref()?.removals.cluster.as_deref()
     }
 
     /// Returns the index of the keys that the hook last applied, according to its state file.

@@ -129,7 +129,8 @@ impl<'a> KnownHook<'a> {
         } else if result.stage == HookStage::Applied && progress.order.prunes {
             // Only the report tells of deferred removals, and it can be older than the steps.
             let is_working = progress.failure.is_none() && progress.inability.is_none();
-            if is_working && progress.applied <= since && !self.is_silent() {
+            let will_report = is_working || progress.is_of_former_cluster();
+            if will_report && progress.applied <= since && !self.is_silent() {
                 result.stage = HookStage::Changing;
             }
         }

@@ -16,6 +16,7 @@ pub(crate) mod activate;
 pub(crate) mod apply;
 mod arrivals;
 pub(crate) mod deferred;
+mod failure;
 pub(crate) mod file_checks;
 pub(crate) mod guard;
 pub(crate) mod observer;

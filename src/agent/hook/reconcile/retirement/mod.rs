@@ -27,16 +27,15 @@ use super::site::replaceable::ReplaceableFiles;
 use super::storage::owned;
 use super::storage::record::RecordFile;
 use super::storage::unchecked::restore_old_files;
+use crate::agent::hook::PrintLine;
 use crate::agent::hook::command::CommandSpec;
 use crate::agent::hook::environment::hook_variables;
 use crate::agent::hook::event::state::StateError;
 use crate::agent::hook::schema::site::is_announcer_path;
-use crate::agent::hook::schema::turn::ShowOutput;
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::tail::OutputTail;
-use crate::agent::hook::{PrintLine, status};
 use crate::client::Client;
-use crate::fleet::report::{StepFailure, StepOutput, bound_output};
+use crate::fleet::report::StepFailure;
 use crate::host::atomic_file::remove_if_exists;
 
 /// The retirement of one hook. It holds the lock of the hook's state file.
@@ -220,26 +219,7 @@ impl Retirement {
 
     /// Describes a failure for the host's report.
     pub(in crate::agent::hook) fn explain(&self, error: &ApplyError, index: u64) -> StepFailure {
-        let (step, text) = error.explain(&self.attempt.output);
-        let audience = self.plan.hook.turn.show_output;
-
-        let mut output = StepOutput::default();
-        if audience != ShowOutput::Nobody {
-            output.is_for_readers = audience == ShowOutput::Readers;
-            output.text = text;
-            bound_output(&mut output);
-        }
-
-        let subjects = self.plan.subjects().into_iter();
-        StepFailure {
-            step: step.to_owned(),
-            reason: error.summary(),
-            time: status::now(),
-            index,
-            api: self.plan.subject.api,
-            keys: subjects.map(|subject| subject.key).collect(),
-            output,
-        }
+        self.attempt.explain(error, index)
     }
 
     /// Returns the command that reloads the programs which keep running, and notes any that it misses.

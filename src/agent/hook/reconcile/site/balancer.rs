@@ -19,7 +19,7 @@ use crate::agent::hook::reconcile::storage::site::SiteRecord;
 use crate::agent::hook::sleep_until;
 use crate::agent::hook::status::{self, Following};
 use crate::client::Client;
-use crate::fleet::report::FollowerFacts;
+use crate::fleet::report::{FollowerFacts, StepFailure};
 use crate::fleet::site::layout::instances_prefix;
 use crate::util::backoff::Backoff;
 use crate::watched::subject::Subject;
@@ -190,13 +190,17 @@ impl Balancer {
     }
 
     /// Reports a failure to follow, and schedules another attempt.
-    pub(super) fn fail(&mut self, reason: String) {
+    pub(super) fn fail(&mut self, failure: StepFailure) {
         let delay = Backoff::new(RETRY_AFTER, RETRY_AFTER_MAX).delay_after(self.failures);
         self.failures = self.failures.saturating_add(1);
         self.due_at = Some(Instant::now() + delay);
 
         self.notify.update(&self.name, |status| {
-            status.following.get_or_insert_default().fault = Some(reason);
+            let following = status.following.get_or_insert_default();
+            if following.fault.as_ref() != Some(&failure.reason) {
+                following.fault = Some(failure.reason.clone());
+                status.failure = Some(failure);
+            }
         });
     }
 }

@@ -62,14 +62,15 @@ impl Attempt {
 
         let before = self.record.clone();
         let result = Box::pin(self.follow(&mut instances)).await;
-        if let Err(error) = &result {
+        let result = result.map_err(|error| {
             self.log(&format!("cannot follow the backends: {error}"));
-        }
+            Box::new(self.explain(&error, self.record.index))
+        });
         if let Some(balancer) = &mut self.balancer {
             match result {
                 Ok(true) => balancer.confirm(instances),
                 Ok(false) => {}
-                Err(error) => balancer.fail(error.summary()),
+                Err(failure) => balancer.fail(*failure),
             }
         }
 

@@ -14,7 +14,7 @@ use super::paths::Content;
 use super::resolve::{Resolved, Scope};
 use super::service::{Service, read_services};
 use super::sources::{SITE_FILE, Sources};
-use super::variables::Variables;
+use super::variables::{Variables, locate_computed, read_mappings};
 use super::{conflicts, slips, unread};
 use crate::fleet::history::{APPLY_BYTES_MAX, ByteString};
 use crate::fleet::site::{Assignment, Assignments, layout};
@@ -53,6 +53,7 @@ struct Places {
     /// The source file of each key.
     keys: BTreeMap<String, String>,
     hosts: Names,
+    variables: BTreeMap<String, Vec<(String, usize)>>,
     services: BTreeMap<String, Origins>,
     secrets: BTreeMap<String, (String, usize)>,
 }
@@ -86,11 +87,18 @@ pub(crate) fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
         .map(|(name, service)| (*name, scope.resolve(service, &mut findings)))
         .collect();
     let used = resolved.values().flat_map(|service| &service.usage.words);
-    slips::check(sources, &used.map(String::as_str).collect(), &mut findings);
+    let mappings = read_mappings(sources);
+    slips::check(
+        sources,
+        &mappings,
+        &used.map(String::as_str).collect(),
+        &mut findings,
+    );
     unread::check(sources, &services, &mut findings);
     findings.check()?;
 
     let mut compiled = Compiled::new(inventory);
+    compiled.places.variables = locate_computed(&mappings);
     for service in resolved.values() {
         compiled.add_service(service);
     }
@@ -163,7 +171,31 @@ impl Compiled {
         };
 
         let (file, line) = found.unwrap_or((&places.site_file, 1));
-        Diagnostic::error(file, line, message)
+
+        // Point to a variable whose own value has failed, because the template is then correct.
+        let failed = message
+            .rsplit_once("in the variable `")
+            .and_then(|(_, rest)| rest.split('`').next());
+        match failed
+            .and_then(|name| places.variables.get(name))
+            .map(Vec::as_slice)
+        {
+            None => Diagnostic::error(file, line, message),
+            Some([(origin, origin_line)]) => Diagnostic::error(
+                origin,
+                *origin_line,
+                format!("{message}; used at {file}:{line}"),
+            ),
+            Some(origins) => {
+                let origins =
+                    Vec::from_iter(origins.iter().map(|(file, line)| format!("{file}:{line}")));
+                Diagnostic::error(
+                    file,
+                    line,
+                    format!("{message}; it is set at {}", origins.join(", ")),
+                )
+            }
+        }
     }
 
     /// Returns an error at each line of a service that a host's failure points to.

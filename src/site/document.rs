@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::diagnostic::Findings;
 use super::settings::{Kind, Setting, Shape, has_template};
 use super::sources::Sources;
+use super::syntax::find_missing_colon;
 use crate::yaml::node::{Node, Value, key_without_space, missing_space};
 use crate::yaml::read::ScalarTags;
 use crate::yaml::report::{quoted, suggestion};
@@ -34,7 +35,16 @@ impl Document {
         let text = sources.read_text(file, findings)?;
         let (root, tags) = match read_strictly(&text) {
             Ok(parsed) => parsed,
-            Err(error) => return findings.reject(file, error.position.line, error.cause),
+            Err(error) => {
+                if let Some(line) = find_missing_colon(&text, error.position.line) {
+                    return findings.reject(
+                        file,
+                        line,
+                        "expected `name: value`, with a space after the colon",
+                    );
+                }
+                return findings.reject(file, error.position.line, error.cause);
+            }
         };
         if let Some(key) = root.find_duplicate() {
             findings.error(

@@ -30,7 +30,9 @@ struct Loader<'a> {
 /// Returns the site file that `path` is or contains. Returns `None` for a keys file, whatever its name.
 pub(crate) fn find_site_file(path: &Path) -> Option<PathBuf> {
     let file = if path.is_dir() {
-        path.join(SITE_FILE)
+        // Accept both extensions. Ansible's playbook site.yml has no `members` or `groups`, and so is no site file.
+        let candidates = [SITE_FILE, "site.yml"].map(|name| path.join(name));
+        candidates.into_iter().find(|file| file.exists())?
     } else {
         path.to_owned()
     };

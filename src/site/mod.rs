@@ -24,6 +24,7 @@ mod settings;
 mod slips;
 mod sources;
 mod spelling;
+mod syntax;
 mod tags;
 mod unread;
 mod variables;

@@ -7,6 +7,7 @@ use super::inventory::Inventory;
 use super::paths::Content;
 use super::service::{Field, Service};
 use super::sources::ANSIBLE_CONFIG;
+use super::syntax::explain_template;
 use super::tags;
 use super::variables::{Variables, is_defined};
 use crate::template::engine::RenderError;
@@ -133,11 +134,9 @@ fn scan_templates<'a>(
         let uses = match scan(&path.file, text, vars) {
             Ok(uses) => uses,
             Err(error) => {
-                findings.error(
-                    &path.file,
-                    error.line.unwrap_or(1),
-                    strip_place(&path.file, &error),
-                );
+                let reason = strip_place(&path.file, &error);
+                let (line, message) = explain_template(text, error.line.unwrap_or(1), reason);
+                findings.error(&path.file, line, message);
                 continue;
             }
         };

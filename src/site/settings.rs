@@ -296,6 +296,7 @@ fn to_unit(text: &str) -> Option<String> {
     let is_flag = text.len() > 1 && parse_bool(text).is_some();
     let is_valid = text.len() <= UNIT_BYTES_MAX
         && text.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && !text.ends_with('.')
         && text.bytes().all(is_allowed);
     if is_flag || !is_valid {
         return None;

@@ -6,52 +6,35 @@
 use std::collections::BTreeSet;
 
 use super::diagnostic::Findings;
-use super::document::read_pairs;
 use super::settings::GROUP;
 use super::sources::Sources;
 use super::spelling::is_misspelling;
-use super::variables::list_files;
 use crate::template::site::is_reserved;
 use crate::yaml::node::{Node, Value};
-use crate::yaml::read::read_first;
 
 /// One mapping of variables.
 struct Definitions<'a> {
     sources: &'a Sources,
     file: &'a str,
-    text: &'a str,
     mapping: &'a Node,
     /// The names that any template or setting of the site can reach.
     used: &'a BTreeSet<&'a str>,
 }
 
-pub(super) fn check(sources: &Sources, used: &BTreeSet<&str>, findings: &mut Findings) {
-    for file in list_files(sources).chain([&sources.site_file]) {
-        let text = sources
-            .read_text(file, &mut Findings::default())
-            .unwrap_or_default();
-        let Ok((root, _)) = read_first(&text) else {
-            continue;
+pub(super) fn check(
+    sources: &Sources,
+    mappings: &[(&str, Node)],
+    used: &BTreeSet<&str>,
+    findings: &mut Findings,
+) {
+    for (file, mapping) in mappings {
+        let definitions = Definitions {
+            sources,
+            file,
+            mapping,
+            used,
         };
-
-        let mappings = if *file == sources.site_file {
-            read_pairs(&root, "groups")
-                .iter()
-                .filter_map(|(_, group)| group.get("vars"))
-                .collect()
-        } else {
-            vec![&root]
-        };
-        for mapping in mappings {
-            Definitions {
-                sources,
-                file,
-                text: &text,
-                mapping,
-                used,
-            }
-            .check(findings);
-        }
+        definitions.check(findings);
     }
 }
 
@@ -99,12 +82,19 @@ impl Definitions<'_> {
             }
         }
 
+        if value
+            .plain()
+            .is_some_and(|text| text.starts_with(['“', '‘']) && text.ends_with(['”', '’']))
+        {
+            findings.error(self.file, line, "typographic quotes become part of the value; use plain quotes, in their place or around them");
+        }
+
         if self.is_site_file() && value.value == Value::Null {
-            let written = self
-                .text
-                .lines()
-                .nth(line.saturating_sub(1))
+            let text = self
+                .sources
+                .read_text(self.file, findings)
                 .unwrap_or_default();
+            let written = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
             if !written.to_lowercase().contains("null") && !written.contains(['~', '*']) {
                 let message = format!(
                     "{name} has no value; write one, or \"\" or null, and put a value that begins with # in quotes"

@@ -70,6 +70,8 @@ fn check_place(dest: &str, text: &str, sources: &Sources) -> Option<String> {
 
     let reason = if directory.is_empty() || WRONG_ROOTS.contains(&root) {
         "files/ mirrors /, so move the file to its full path, such as files/etc/NAME"
+    } else if text.starts_with("$ANSIBLE_VAULT;") {
+        "hosts do not decrypt this file, so use a template with a secret"
     } else if is_unit && is_for_system {
         "systemd does not read this directory, so move the unit to files/etc/systemd/system/"
     } else if CONF_DIRECTORIES.contains(&directory)

@@ -104,8 +104,49 @@ impl Variables {
     }
 }
 
+/// Returns each mapping of variables as it is written, with its file.
+pub(super) fn read_mappings(sources: &Sources) -> Vec<(&str, Node)> {
+    let mut mappings = Vec::new();
+    for file in list_files(sources).chain([&sources.site_file]) {
+        let text = sources
+            .read_text(file, &mut Findings::default())
+            .unwrap_or_default();
+        let Ok((root, _)) = read_first(&text) else {
+            continue;
+        };
+
+        if *file == sources.site_file {
+            let inline = read_pairs(&root, "groups")
+                .iter()
+                .filter_map(|(_, group)| group.get("vars"));
+            mappings.extend(inline.map(|vars| (file.as_str(), vars.clone())));
+        } else {
+            mappings.push((file.as_str(), root));
+        }
+    }
+    mappings
+}
+
+/// Returns the files and lines at which each variable has a value that may fail, which is any but a literal scalar.
+pub(super) fn locate_computed(mappings: &[(&str, Node)]) -> BTreeMap<String, Vec<(String, usize)>> {
+    let mut places: BTreeMap<String, Vec<(String, usize)>> = BTreeMap::new();
+    for (file, mapping) in mappings {
+        for (key, value) in mapping.pairs() {
+            if let Some(name) = key.scalar()
+                && value.scalar().is_none_or(|text| text.contains(['{', '$']))
+            {
+                places
+                    .entry(name.to_owned())
+                    .or_default()
+                    .push(((*file).to_owned(), key.position.line));
+            }
+        }
+    }
+    places
+}
+
 /// Lists the variable files of all groups, hosts and services, except the encrypted ones.
-pub(super) fn list_files(sources: &Sources) -> impl Iterator<Item = &String> {
+fn list_files(sources: &Sources) -> impl Iterator<Item = &String> {
     sources.files.keys().filter(move |path| {
         let (directory, rest) = path.split_once('/').unwrap_or_default();
         let (_, below) = rest.split_once('/').unwrap_or_default();

@@ -147,7 +147,7 @@ pub(crate) fn explain(text: &str, mut error: Unreadable) -> Unreadable {
 }
 
 /// Finds a leftover of another format in the line of an error, or shortly above it.
-fn find_slip(text: &str, last: usize) -> Option<Unreadable> {
+pub(crate) fn find_slip(text: &str, last: usize) -> Option<Unreadable> {
     let mut near = (1..=last).zip(text.lines()).skip(last.saturating_sub(3));
     near.find_map(|(number, line)| {
         let cause = match line.trim_start() {

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from fixture.manual import ROOT
-from fixture.sites import MISTAKE, NOT_EMPTY, SiteFleet
+from fixture.sites import FAILED, MISTAKE, NOT_EMPTY, SiteFleet
 
 SITE = "site.yaml"
 SHOP = "services/shop/service.yaml"
@@ -39,7 +39,7 @@ EDITS = {
     "missing space": (EDGE, "reload: nginx", "reload:nginx", f"{EDGE}:[34]"),
     "misspelled variable": (PAGE, "version", "verison", f"{PAGE}:1"),
     "unknown filter": (PAGE, "version", "version | uppercase", f"{PAGE}:1"),
-    "missing endfor": (NGINX, "{% endfor %}\n", "", f"{NGINX}:(2|13|14)"),
+    "missing endfor": (NGINX, "{% endfor %}\n", "", f"{NGINX}:2"),
     "misspelled backend": (NGINX, "'shop'", "'shp'", f"{NGINX}:2"),
     "misspelled attribute": (NGINX, "endpoint", "endpont", f"{NGINX}:3"),
 }
@@ -74,7 +74,7 @@ def check_refused(site, place, commands=("plan", "apply")):
     for command in commands:
         printed = site.ctl(command, ".", status=MISTAKE)
         assert re.search(rf"{place}\b\S* error", printed), printed
-    assert "/sites/production/hooks" not in site.member.ctl("ls", "--recursive", "/")
+    assert "/sites/production/hooks/" not in site.member.ctl("ls", "--recursive", "/")
 
 
 def test_the_example_has_no_mistake(site):
@@ -106,3 +106,20 @@ def test_a_secret_without_a_value_is_refused(site):
     site.replace(SHOP, "port:", "secrets: [password]\nport:")
     site.write("services/shop/files/etc/shop.env.j2", "PASSWORD={{ password }}\n")
     check_refused(site, f"{SHOP}:3", commands=["apply"])
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "prepare: exit 3", "check: exit 3", "health: exit 3\nhealth-timeout: 1",
+        "files: {/srv/data: {directory: true, owner: nobdy}}",
+    ],
+)
+def test_a_failure_on_a_host_has_the_line_of_its_setting(site, setting):
+    shutil.rmtree(site.path / "services")
+    site.write_groups({"web": {"hosts": ["h2"], "services": ["shop"]}})
+    site.write(PAGE, "page")
+    site.write(SHOP, f"healthy-for: 0\n{setting}\n")
+
+    printed = site.ctl("apply", ".", status=FAILED)
+    assert f"{SHOP}:2: error" in printed, printed

@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -82,3 +83,17 @@ def test_a_link_out_of_the_repository_is_refused(site):
     (site.home / "notes").write_text("private")
     (site.path / FILES / "notes").symlink_to(site.home / "notes")
     assert f"{FILES}/notes" in site.ctl("render", ".", status=MISTAKE)
+
+
+def test_a_tracked_link_needs_a_tracked_file(site):
+    (site.path / FILES / "notes").symlink_to(site.write("decrypted", "private"))
+    subprocess.run("git init -q && git add services", shell=True, cwd=site.path, check=True)
+    assert f"{FILES}/notes:1" in site.ctl("render", ".", status=MISTAKE)
+
+    subprocess.run(["git", "add", "decrypted"], cwd=site.path, check=True)
+    assert render(site) == PAGE | {"/srv/shop/notes": (b"private", 0o644)}
+
+
+def test_the_site_file_may_end_in_yml(site):
+    (site.path / "site.yaml").rename(site.path / "site.yml")
+    assert render(site) == PAGE

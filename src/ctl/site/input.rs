@@ -13,6 +13,7 @@ use crate::template::site::{Layer, read_layer};
 use crate::util::user_file;
 use crate::yaml::node::Node;
 use crate::yaml::read::read_first;
+use crate::yaml::strict::find_slip;
 
 pub(super) struct LoadedSite {
     pub(super) compiled: Compiled,
@@ -137,6 +138,9 @@ fn parse_secrets(text: &str) -> Result<Layer, (usize, String)> {
     }
 
     let entries = read_layer(text, true).map_err(|(line, _)| {
+        if let Some(slip) = find_slip(text, line) {
+            return (slip.position.line, slip.cause);
+        }
         let expected = "expected a YAML or JSON mapping with each secret's name once; put a value with special characters in quotes";
         (line, expected.to_owned())
     })?;

@@ -6,7 +6,7 @@ use clap::ArgMatches;
 
 use crate::ctl::Exit;
 use crate::ctl::terminal::diff::to_safe_line;
-use crate::site::{Diagnostic, SITE_FILE, find_site_file};
+use crate::site::{Diagnostic, find_site_file};
 
 /// Returns the site file of `--site`, or else the one in or above the current directory.
 pub(super) fn find_site(matches: &ArgMatches) -> Result<Option<PathBuf>, Exit> {
@@ -19,7 +19,7 @@ pub(super) fn find_site(matches: &ArgMatches) -> Result<Option<PathBuf>, Exit> {
 pub(super) fn find_enclosing_site() -> Option<PathBuf> {
     let current = std::env::current_dir().unwrap_or_default();
     let mut directories = current.ancestors();
-    directories.find_map(|directory| find_site_file(&directory.join(SITE_FILE)))
+    directories.find_map(find_site_file)
 }
 
 pub(super) fn require_site(matches: &ArgMatches) -> Result<PathBuf, Exit> {

@@ -1,0 +1,142 @@
+"""`render` refuses mistakes in the example site with their file and line, and accepts their valid neighbours."""
+
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+from fixture.manual import ROOT
+from fixture.sites import MISTAKE, SiteDirectory
+
+SITE = "site.yaml"
+SHOP = "services/shop/service.yaml"
+EDGE = "services/edge/service.yaml"
+FILES = "services/shop/files"
+PAGE = f"{FILES}/srv/shop/index.html.j2"
+UNITS = f"{FILES}/etc/systemd/system"
+UNIT = f"{UNITS}/shop.service"
+NGINX = "services/edge/files/etc/nginx/conf.d/shop.conf.j2"
+VARS = "host_vars/h2.yml"
+
+TIMER = "[Timer]\nOnCalendar=daily\n[Install]\nWantedBy=timers.target\n"
+
+# For each file: a text and its replacement. The error must be in the first line of that text.
+EDITS = {
+    SITE: [
+        ("production", "My Shop"), ("name:", "site:"), ("name: ", "name = "), ("members", "hosts"),
+        ("10.0.0.3", "10.0.0.2"), ("10.0.0.3", "10.0.0.300"), ("10.0.0.3", "10.0.3"), ("10.0.0.3", "10.0.0.3/24"),
+        ("10.0.0.3", "https://10.0.0.3"), ("10.0.0.3", "root@10.0.0.3"), ("h3: 10", "h3:10"), (": 10.0.0.3", ""),
+        ("[h2, h3]", "h2"), ("[h2, h3]", "[h2, h2]"), ("[h2, h3]", "['h[2:3]']"), ("[h2, h3]", "[root@h2]"),
+        ("[h2, h3]", "[h2; h3]"), ("hosts: [h4], ", ""), ("[shop]", "[shop.service]"), ("  edge:", "edge:"),
+        ("  edge:", "  - edge:"), ("vars:", "variables:"), ("version: ", "version="), ("version: ", "version:"),
+        ("version", "verison"), ("1.3.0", ""), ("1.3.0", "0640"), ("1.3.0", "{{ release }}"), ("1.3.0", "“1.3.0”"),
+        ("1.3.0", "1, version: 2"), ("services: [edge]", "vars: {services: [edge]}"),
+    ],
+    SHOP: [
+        ("prepare", "install"), ("python3", "shop=$version"), ("python3", "{{ package }}"), ("python3", "{{ version }"),
+        ("python3", "{ version }}"), ("python3", "a; echo done: ok"), ("shop", "true"), ("shop", "[shop, db]"),
+        ("shop", "Shop"), ("shop", "shop."),
+        ("shop", ""), ("8000", "80:8000"), ("8000", "8000/tcp"), ("8000", "4001"), ("port", "ports"),
+        ("port", "  port"), ("/index.html", "http://localhost:8000/"), ("/index.html", "{path: /}"),
+        ("port", "health_timeout: 5\nport"), ("port", "health-timeout: 5 minutes\nport"), ("port", "secrets: key\nport"),
+        ("port", "secrets: [db-password]\nport"), ("port", "secrets: {key: a}\nport"), ("port", "vars: {a: 1}\nport"),
+    ],
+    EDGE: [
+        ("nginx -t", "yes"), ("nginx -t", "[nginx, -t]"), ("reload", "restart"), ("/etc", "etc"),
+        ("absent: true", "state: absent"), ("{absent: true}", "absent"), ("absent: true", "link: default"),
+        ("absent: true", "directory: true, mode: '0644'"), ("absent: true", "directory: true, mode: u+rwx"),
+    ],
+    PAGE: [
+        ("{{ version", "{ version"), ("version }}", "version }"), ("version", ".Version"), ("version", "$version"),
+        ("version", "ansible_hostname"), ("version", "version + 1"), ("version", "groups.wbe"), ("version", "host.ip"),
+        ("version", "lookup('file', 'a')"), ("version", "hostvars.h9.a"), ("shop", "{% include 'a.j2' %}"),
+        ("shop", "${#list}"), ("shop", "{% if version = 1 %}{% endif %}"), ("shop", "{% if debug %}{% endif %}"),
+    ],
+    NGINX: [("'shop'", "shop"), ("'shop'", "'web'"), ("backends", "backend"), ("endfor", "end"), ("endpoint", "port")],
+    UNIT: [
+        ("[Service]", "[Servcie]"), ("ExecStart", "Execstart"), ("/usr/bin", "venv/bin"), ("8000", "8000 > /tmp/log"),
+        ("/usr/bin", "cd /srv && /usr/bin"), ("8000", "{{ version }}"), ("on-failure", "on_failure"),
+        ("Restart=on-failure", "Type=oneshot"), ("multi-user", "multiuser"),
+        ("RestartSec=2\n\n[Install]\nWantedBy=multi-user.target", "RestartSec=2"),
+    ],
+}
+
+# A new file, whose last line is wrong.
+ADDITIONS = [
+    (VARS, "verison: 2"), (VARS, "VERSION: 2"), (VARS, "version=2"), (VARS, "- version: 2"), (VARS, "version: 1.10"),
+    (VARS, "version: 2\nversion: 3"), (VARS, "vars: {version: 2}"), (VARS, "version: {{ a }}"), (VARS, "groups: []"),
+    (VARS, "version: '{{ release }}'"), (VARS, "version: '{{ version }}-1'"), (VARS, "version: '{{ release'"),
+    ("host_vars/web.yml", "a: 1"), ("group_vars/shop.yml", "a: 1"), ("group_vars/web.yml.txt", "a: 1"),
+    ("group_vars.yml", "a: 1"), ("services/db.yaml", "port: 1"), ("services/shop/templates/a.j2", "a"),
+    ("services/shop/defaults/main.yml", "a: 1"), (f"{FILES}/srv/a", "{% if version %}a{% endif %}"),
+    (f"{FILES}/srv/a", "{{ host.address }}"), (f"{FILES}/etc/cron.d/a.cron", "@daily root a\n"),
+    (f"{FILES}/etc/cron.d/a", "@daily root a"), (f"{UNITS}/shop.d/a.conf", "[Service]"),
+]
+
+MOVES = [
+    (PAGE, f"{FILES}/index.html.j2"), (PAGE, PAGE.replace(".j2", ".jinja")),
+    (UNIT, UNIT.replace("system/", "")), (UNIT, f"{UNITS}/shop"), (UNIT, f"{UNITS}/webshop.service"),
+    (NGINX, NGINX.replace(".conf.j2", ".j2")), (NGINX, NGINX.replace("etc/", "")),
+]
+
+# Text to append to each file.
+VALID = [
+    {VARS: "version2: 1\nunused: 1.10\ngroup: shop\nbackend: a"},
+    {VARS: "# versions is for the playbook.\nversions: [1]"},
+    {SHOP: "check: version=1; test $version -a $HOME"},
+    {PAGE: "${a:-${version}} {a: { version }}", f"{FILES}/srv/alert.tmpl": "{{ .Labels }} {% if user %}"},
+    {f"{UNITS}/backup.timer": TIMER, UNIT: "[Unit]\nWants=backup.timer"},
+    {f"{FILES}/marker": "", SHOP: "files: {/marker: {}}"},
+    {f"{UNITS}/db.service.d/a.conf.j2": "{{ key }}", SHOP: "secrets: [key]"},
+]
+
+
+@pytest.fixture
+def site(programs, folder):
+    site = SiteDirectory(programs, folder)
+    shutil.copytree(Path(ROOT, "cloud-config/shop"), site.path, dirs_exist_ok=True)
+    return site
+
+
+def check_refused(site, file, line, *flags):
+    printed = site.ctl("render", ".", *flags, status=MISTAKE)
+    assert re.search(rf"^{re.escape(file)}:{line}: error", printed, re.MULTILINE), printed
+    return printed
+
+
+@pytest.mark.parametrize(("file", "old", "new"), [(file, *edit) for file, edits in EDITS.items() for edit in edits])
+def test_a_wrong_edit_is_refused(site, file, old, new):
+    line = (site.path / file).read_text().partition(old)[0].count("\n") + 1
+    site.replace(file, old, new)
+    check_refused(site, file, line)
+
+
+@pytest.mark.parametrize(("file", "text"), ADDITIONS)
+def test_a_wrong_file_is_refused(site, file, text):
+    site.write(file, text)
+    check_refused(site, file, len(text.splitlines()))
+
+
+@pytest.mark.parametrize(("right", "wrong"), MOVES)
+def test_a_wrong_path_is_refused(site, right, wrong):
+    (site.path / right).rename(site.write(wrong, ""))
+    check_refused(site, wrong, 1)
+
+
+@pytest.mark.parametrize(
+    "text", ["token=1234", "token: 01234", "token: *1234", "token: -----BEGIN KEY-----\n  1234", "tokne: 1234", "token:"]
+)
+def test_a_wrong_secret_is_refused_and_not_shown(site, text):
+    site.replace(SHOP, "prepare", "secrets: [token]\nprepare")
+    site.write("secrets", text)
+
+    file = SHOP if text in {"tokne: 1234", "token:"} else "secrets"
+    assert "1234" not in check_refused(site, file, 1, "--secrets", "secrets")
+
+
+@pytest.mark.parametrize("additions", VALID)
+def test_a_valid_site_is_accepted(site, additions):
+    for file, text in additions.items():
+        path = site.path / file
+        site.write(file, (path.read_text() if path.exists() else "") + text)
+    site.ctl("render", ".")

@@ -170,7 +170,10 @@ pub(super) async fn detail_hook(
 
     if lines.is_empty() {
         let show = format_host_command("show", &hook.host);
-        lines.push(format!("to find the cause: {show}"));
+        // Name the log first, because `host show` has no cause from a hook that cannot report.
+        lines.push(format!(
+            "the hook's log on that host has the cause; for what the host has reported: {show}"
+        ));
     }
     if hook.stage == HookStage::Unable {
         let drain = format_host_command("drain", &hook.host);

@@ -20,6 +20,8 @@ use crate::template::sandbox::Batch;
 const SILENT: &str = "the host is silent";
 const BEHIND: &str = "the host has not applied the stored version";
 const BROKEN: &str = "the stored version cannot be rendered";
+const TAKEN_OVER: &str = "it comes from another service, and stays if it is equal";
+const HANDED_OVER: &str = "another service takes it over";
 
 const ADOPTED_MODE: &str =
     "a host that already has an equal file with a secret keeps its mode; set `mode` to enforce one";
@@ -146,6 +148,7 @@ impl Planner<'_> {
             if !new.hosts.contains_key(host) {
                 let mut effect = retire(old.find_hook(target));
                 effect.unknown = self.find_doubt(name, host, Action::Remove);
+                self.mark_handovers(name, host, &mut effect);
                 effects.entry(effect).or_default().push(host.clone());
             }
         }
@@ -193,6 +196,7 @@ impl Planner<'_> {
                 effect.unknown = Some(BROKEN);
             }
 
+            self.mark_handovers(&new.name, host, &mut effect);
             self.note_adoption(&new.name, host, &effect, &after);
             if !effect.is_empty() {
                 effects.entry(effect).or_default().push(host.clone());
@@ -269,6 +273,20 @@ impl Planner<'_> {
             Some(host) if host.is_silent => Some(SILENT),
             Some(host) if action != Action::Add && !host.in_force.contains(service) => Some(BEHIND),
             Some(_) => None,
+        }
+    }
+
+    /// Marks the paths that pass from one service to another, and so are neither removed nor created.
+    fn mark_handovers(&self, service: &str, host: &str, effect: &mut Effect) {
+        for file in &mut effect.files {
+            let (version, reason) = match file.action {
+                Action::Add => (self.old, TAKEN_OVER),
+                Action::Remove => (self.new, HANDED_OVER),
+                Action::Change => continue,
+            };
+            if version.has_other_writer(service, host, &file.path) {
+                file.unknown = Some(reason);
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! The stored or the new version of a site, parsed as its hosts would parse it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use serde_json::Value;
 
@@ -81,6 +82,16 @@ impl SiteVersion {
             services,
             faults,
         }
+    }
+
+    /// Returns whether another service than `except` writes `path` on `host`.
+    pub(super) fn has_other_writer(&self, except: &str, host: &str, path: &Path) -> bool {
+        let others = self
+            .services
+            .values()
+            .filter(|service| service.name != except);
+        let mut hooks = others.filter_map(|service| service.find_hook(service.hosts.get(host)?));
+        hooks.any(|hook| hook.list_dests().any(|dest| dest == path) && !hook.wants_absent(path))
     }
 
     /// Lists the announced instances of a service. Without any, lists stand-ins for its targets.

@@ -198,7 +198,10 @@ impl Outcome {
             Self::TimedOut(limit) => format!("timeout after {} s", limit.as_secs_f64()),
             Self::Stopped => String::from("terminated"),
             Self::NotLoaded(reason) => reason.clone(),
-            Self::NotStarted { .. } => String::from("cannot be started"),
+            Self::NotStarted { found: false, .. } => {
+                String::from("cannot be started: no such program")
+            }
+            Self::NotStarted { found: true, .. } => String::from("cannot be started"),
         }
     }
 }

@@ -9,7 +9,9 @@ use super::mode::Mode;
 use super::rollout::name_suspects;
 use super::session::{self, Session};
 use super::site::history::{add_public_values, format_site_diff};
-use super::site_names::{abbreviate_commit, find_site, name_key, name_keys, split_commit};
+use super::site_names::{
+    abbreviate_commit, find_site, name_key, name_keys, name_rollout, split_commit,
+};
 use super::terminal::diff::{DiffValues, format_key_diff, to_safe_line};
 use super::terminal::table;
 use super::{Exit, GlobalOptions};
@@ -294,10 +296,7 @@ fn to_row(change: &HistoryEntry, key: Option<&str>, site: Option<&str>) -> [Stri
         commit.map(abbreviate_commit),
         text.lines().next().map(to_safe),
     ];
-    let mut message = Vec::from_iter(parts.into_iter().flatten()).join(": ");
-    if let Some(site) = site {
-        message = name_keys(site, &message);
-    }
+    let message = Vec::from_iter(parts.into_iter().flatten()).join(": ");
 
     [
         change.id.to_string(),
@@ -363,10 +362,10 @@ async fn show(session: &Session, id: u64, args: &HistoryArgs) -> Result<(), Exit
     for line in change.message.iter().flat_map(|message| message.lines()) {
         text += &format!("message: {}\n", to_safe(line));
     }
-    text += &format_outcome(&change);
-    if let Some(site) = &site {
-        text = name_keys(site, &text);
-    }
+    text += &match &site {
+        Some(site) => name_keys(site, &format_outcome(&change)),
+        None => format_outcome(&change),
+    };
 
     let values = if hides_values {
         DiffValues::Hidden
@@ -416,7 +415,7 @@ fn format_action(change: &HistoryEntry) -> String {
     let undone = change.undoes.map(|id| format!("of {id}"));
     let object = [&change.subject, &change.file, &undone];
     match object.into_iter().find_map(Option::as_ref) {
-        Some(object) => to_safe(&format!("{} {object}", change.action)),
+        Some(object) => to_safe(&format!("{} {}", change.action, name_rollout(object))),
         None => to_safe(&change.action),
     }
 }

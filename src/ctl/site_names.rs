@@ -50,6 +50,15 @@ pub(super) fn name_keys_of(group: &Group, text: &str) -> String {
     }
 }
 
+/// Names the service in the subject of a record, which has a rollout as `KEY (hook NAME)`.
+pub(super) fn name_rollout(subject: &str) -> String {
+    let Some((site, service)) = subject.split(' ').find_map(layout::parse_service_prefix) else {
+        return subject.to_owned();
+    };
+    let recorded = format!("{} (hook {service})", layout::service_prefix(site, service));
+    subject.replace(&recorded, &format!("{service} (site {site})"))
+}
+
 pub(super) fn name_keys_in_error(site: &str, mut exit: Exit) -> Exit {
     exit.message = name_keys(site, &exit.message);
     exit

@@ -22,6 +22,8 @@ pub(super) struct WaitProgress {
     seen: BTreeSet<(Group, String)>,
     /// The warnings about stuck hosts from the last poll, kept to avoid repeating them.
     stuck: BTreeSet<String>,
+    /// The hooks that were seen in another state than waiting or applied.
+    active: BTreeSet<Group>,
 }
 
 impl WaitProgress {
@@ -90,12 +92,22 @@ impl WaitProgress {
         let mut finished = old.iter().filter(|step| step.is_applied()).count();
         let total = steps.iter().filter(|step| !step.is_left_out).count();
 
+        // Omit a site's services that only confirm their state, because a site can have many.
+        if let Some(step) = new.iter().find(|step| !step.is_applied()) {
+            self.active.insert(step.group.clone());
+        }
+        let is_shown = new
+            .iter()
+            .any(|step| step.group.to_site().is_none() || self.active.contains(step.group));
+
         let mut lines = Vec::new();
         for step in new {
             if step.is_applied() {
                 finished += 1;
             }
-            lines.push(format!("[{finished}/{total}] {}", step.describe()));
+            if is_shown {
+                lines.push(format!("[{finished}/{total}] {}", step.describe()));
+            }
 
             self.printed.insert(to_id(step), step.state);
             self.seen

@@ -78,11 +78,18 @@ pub(crate) fn command() -> Command {
         .mut_arg("file", |file| {
             file.help("Directory or file of a site, or a keys file; - for a keys file on stdin.")
         })
+        .arg(args::switch("dry-run", "Name the command that previews a change.").hide(true))
         .args(flags.map(|flag| flag.help_heading("Options for a site")))
 }
 
 /// Applies a site, or else a keys file.
 pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
+    if matches.get_flag("dry-run") {
+        return Err(Exit::usage(
+            "apply has no --dry-run; use etcdctl plan for a site, or etcdctl diff for a keys file",
+        ));
+    }
+
     let path = matches.get_one::<PathBuf>("file");
     let Some(site_file) = path.and_then(|path| find_site_file(path)) else {
         refuse_flags(matches, &SITE_FLAGS, "a site")?;

@@ -15,6 +15,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::sync::{Notify, watch};
 use tonic::Status;
 
+use super::coalescing::Coalescing;
 use super::messages::{SendError, make_get, read_short};
 use crate::cluster::Address;
 use crate::net::{Duplex, http};
@@ -70,7 +71,7 @@ impl Channel {
             .initial_connection_window_size(CONNECTION_WINDOW)
             // Late events for cancelled watches count as such errors, and must not end the other watches.
             .max_local_error_reset_streams(None)
-            .handshake(TokioIo::new(stream))
+            .handshake(TokioIo::new(Coalescing::new(stream)))
             .await
             .map_err(io::Error::other)?;
 

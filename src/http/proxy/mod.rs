@@ -3,6 +3,7 @@
 mod attachments;
 mod calls;
 mod channels;
+mod coalescing;
 mod connection;
 mod dialer;
 mod exchange;

@@ -356,6 +356,7 @@ fn to_job_template(hook: &CheckedHook, template: &CheckedTemplate) -> JobTemplat
     JobTemplate {
         name: template.name.clone(),
         text: template.text.clone().unwrap_or_default(),
+        dest: String::new(),
         options: Options {
             is_ansible: template.is_ansible,
             is_strict: hook.inputs.is_strict,

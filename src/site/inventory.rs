@@ -15,6 +15,9 @@ use crate::yaml::report::suggestion;
 /// The group that contains every target.
 pub(super) const ALL: &str = "all";
 
+/// The group that Ansible always defines, for the hosts that have no other.
+const UNGROUPED: &str = "ungrouped";
+
 const CLIENT_PORT: u16 = 4001;
 
 /// The part of a site that a client needs to reach its cluster and to join hosts.
@@ -40,6 +43,10 @@ pub(super) struct Inventory {
     pub(super) targets: BTreeMap<String, Vec<String>>,
     /// The line that names each target and each member.
     pub(super) lines: Names,
+    /// The named hosts, in the order of their first mention.
+    pub(super) host_order: Vec<String>,
+    /// The groups, in the order of the file.
+    group_order: Vec<String>,
 }
 
 #[derive(Default)]
@@ -90,14 +97,12 @@ impl Inventory {
             inventory.name_line = name.position.line;
         }
 
-        let mut order = Vec::new();
         for (key, section) in read_pairs(root, "groups") {
             document.check_literal("a group", key, Kind::Name, findings);
             inventory.add_group(key, section, findings);
-            order.extend(key.scalar());
         }
         inventory.read_members(&document, findings);
-        inventory.link_groups(&order, findings);
+        inventory.link_groups(findings);
         inventory
     }
 
@@ -121,6 +126,27 @@ impl Inventory {
         groups
             .flat_map(|group| group.targets.iter().cloned())
             .collect()
+    }
+
+    /// Lists the groups with their named hosts, in the order of Ansible's `groups`.
+    pub(super) fn list_groups(&self) -> Vec<(String, Vec<String>)> {
+        let built_in = [ALL, UNGROUPED];
+        let written = self.group_order.iter().map(String::as_str);
+        let names = built_in
+            .into_iter()
+            .chain(written.filter(|name| !built_in.contains(name)));
+
+        let mut groups = Vec::new();
+        for name in names {
+            let targets = self
+                .groups
+                .get(name)
+                .into_iter()
+                .flat_map(|group| &group.targets);
+            let hosts = targets.filter(|target| !target.starts_with('@'));
+            groups.push((name.to_owned(), hosts.cloned().collect()));
+        }
+        groups
     }
 
     fn read_members(&mut self, document: &Document, findings: &mut Findings) {
@@ -191,9 +217,11 @@ impl Inventory {
         };
         group.children = read_list("children");
         let mut targets = read_list("hosts");
-        self.header
-            .hosts
-            .extend(targets.iter().map(|(host, _)| host.clone()));
+        for (host, _) in &targets {
+            if self.header.hosts.insert(host.clone()) {
+                self.host_order.push(host.clone());
+            }
+        }
         if let Some(node) = section.get("role")
             && let Some(role) = node.scalar()
         {
@@ -206,17 +234,18 @@ impl Inventory {
             group.targets.push(target);
         }
         self.groups.insert(name.to_owned(), group);
+        self.group_order.push(name.to_owned());
     }
 
-    /// Adds the targets of descendants to each group, and lists the groups of each target. `order` has the groups
-    /// in the order of the file.
-    fn link_groups(&mut self, order: &[&str], findings: &mut Findings) {
+    /// Adds the targets of descendants to each group, and lists the groups of each target.
+    fn link_groups(&mut self, findings: &mut Findings) {
         let children = self.groups.values().flat_map(|group| &group.children);
         let nested: BTreeSet<&str> = children.map(|(child, _)| child.as_str()).collect();
-        let roots = order
+        let roots = self
+            .group_order
             .iter()
-            .filter(|name| **name != ALL && !nested.contains(**name));
-        let roots = roots.map(|name| ((*name).to_owned(), 1)).collect();
+            .filter(|name| *name != ALL && !nested.contains(name.as_str()));
+        let roots = roots.map(|name| (name.clone(), 1)).collect();
         self.groups.entry(ALL.to_owned()).or_default().children = roots;
         if !self.check_children(findings) {
             return;

@@ -6,6 +6,7 @@
 //! Equal sources must give equal keys in every later release, or an upgrade of `etcdctl` would restart services.
 
 mod announcer;
+mod ansible_config;
 mod compile;
 mod conflicts;
 mod content;

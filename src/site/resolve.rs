@@ -6,10 +6,9 @@ use super::diagnostic::{Findings, find_line};
 use super::inventory::Inventory;
 use super::paths::Content;
 use super::service::{Field, Service};
-use super::sources::ANSIBLE_CONFIG;
 use super::syntax::explain_template;
 use super::tags;
-use super::variables::{Variables, is_defined};
+use super::variables::Variables;
 use crate::template::engine::RenderError;
 use crate::template::site::{SiteVars, VarValue, evaluate, scan};
 use crate::yaml::report::quoted;
@@ -86,15 +85,6 @@ impl Scope<'_> {
             None => None,
         };
 
-        if let Some(line) = self.variables.managed_line
-            && !names.is_empty()
-            && usage.words.contains("ansible_managed")
-            && !is_defined(&vars, "ansible_managed")
-        {
-            let message = "a site does not take ansible_managed from this file; also set it in group_vars/all.yml";
-            findings.error(ANSIBLE_CONFIG, line, message);
-        }
-
         vars.secrets = service.secrets.keys().cloned().collect();
         vars.retain_reachable(&usage.words, &Vec::from_iter(names));
         usage.words.extend(setting_words.unwrap_or_default());
@@ -108,8 +98,11 @@ impl Scope<'_> {
 
     /// Returns the service's variables with the secrets of all services, so that a scan also finds unlisted ones.
     fn select(&self, service: &Service<'_>, targets: &BTreeSet<String>) -> SiteVars {
+        let mut defaults = self.variables.list_presets(service.name);
+        defaults.extend(service.defaults.clone());
+
         SiteVars {
-            defaults: service.defaults.clone(),
+            defaults,
             overrides: service.overrides.clone(),
             secrets: self.secrets.clone(),
             ..self.variables.select(self.inventory, targets)

@@ -89,6 +89,36 @@ fn the_stored_form_of_variables_never_changes() {
 }
 
 #[test]
+fn templates_get_the_order_of_the_site_file_and_the_banner_of_ansible() {
+    let site =
+        format!("{HEAD}  web: {{hosts: [h3, h2], services: [shop]}}\n  db: {{hosts: [h1, h3]}}");
+    let compiled = compile_example(&[
+        ("site.yaml", &site),
+        (
+            "ansible.cfg",
+            "[defaults]\nansible_managed = From {{{{ role_name }}}}",
+        ),
+        (PAGE, "{{ ansible_managed }} {{ hostvars | list }}"),
+    ]);
+
+    let vars = read_json(&compiled, "services/shop/vars");
+    assert_eq!(vars["hosts"], json!(["h3", "h2", "h1"]));
+    assert_eq!(
+        vars["groups"],
+        json!([
+            ["all", ["h3", "h2", "h1"]],
+            ["ungrouped", []],
+            ["web", ["h3", "h2"]],
+            ["db", ["h1", "h3"]]
+        ])
+    );
+    assert_eq!(
+        vars["defaults"],
+        json!({"ansible_managed": {"template": "From {{ role_name }}"}, "role_name": {"text": "shop"}})
+    );
+}
+
+#[test]
 fn hosts_can_parse_each_kind_of_service() {
     for settings in [
         "",
@@ -150,7 +180,10 @@ fn layers_and_groups_have_the_order_of_ansible() {
         .map(|index| vars.layers[*index]["version"].clone());
     let expected = (1..=6).map(|rank| VarValue::Text(format!("v{rank}")));
     assert_eq!(Vec::from_iter(stack), Vec::from_iter(expected));
-    assert_eq!(vars.groups["z"], ["h3", "h2"]);
+    assert!(
+        vars.groups
+            .contains(&("z".into(), vec!["h3".into(), "h2".into()]))
+    );
     assert_eq!(vars.targets["@web"].group_names, ["a", "z"]);
     assert!(!compiled.assignments.targets.contains_key("h1"));
 }

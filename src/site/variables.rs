@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::ansible_config;
 use super::diagnostic::Findings;
 use super::document::read_pairs;
 use super::inventory::{ALL, Inventory};
-use super::sources::{ANSIBLE_CONFIG, Sources, is_ignored};
+use super::sources::{Sources, is_ignored};
 use crate::template::site::{Layer, SiteVars, TargetVars, VarValue, is_reserved, read_layer};
 use crate::yaml::node::{Node, key_without_space, missing_space};
 use crate::yaml::read::read_first;
@@ -19,8 +20,8 @@ pub(super) struct Variables {
     inline: BTreeMap<String, Layer>,
     groups: BTreeMap<String, Layer>,
     hosts: BTreeMap<String, Layer>,
-    /// The line of `ansible.cfg` that sets `ansible_managed`.
-    pub(super) managed_line: Option<usize>,
+    /// The value that `ansible.cfg` gives to `ansible_managed`.
+    banner: Option<VarValue>,
 }
 
 impl Variables {
@@ -31,6 +32,8 @@ impl Variables {
         others: &[Inventory],
         findings: &mut Findings,
     ) -> Self {
+        ansible_config::check(sources, findings);
+
         let sites = || others.iter().chain([inventory]);
         let groups = sites()
             .flat_map(|site| site.groups.keys())
@@ -45,8 +48,20 @@ impl Variables {
             inline: read_inline(sources, &groups, findings).unwrap_or_default(),
             groups,
             hosts: read_directory(sources, "host", &hosts, findings),
-            managed_line: check_ansible_config(sources, findings),
+            banner: ansible_config::read_banner(sources),
         }
+    }
+
+    /// Returns the built-in variables of a service that any other source may replace.
+    pub(super) fn list_presets(&self, service: &str) -> Layer {
+        let mut presets = Layer::new();
+        for name in ["ansible_role_name", "role_name"] {
+            presets.insert(name.to_owned(), VarValue::Text(service.to_owned()));
+        }
+        if let Some(banner) = &self.banner {
+            presets.insert("ansible_managed".to_owned(), banner.clone());
+        }
+        presets
     }
 
     /// Returns the variables of these targets. Each layer is stored once, however many targets have it.
@@ -88,17 +103,11 @@ impl Variables {
             );
         }
 
-        let groups = inventory.groups.iter().map(|(name, group)| {
-            let hosts = group
-                .targets
-                .iter()
-                .filter(|target| !target.starts_with('@'));
-            (name.clone(), hosts.cloned().collect())
-        });
         SiteVars {
             layers,
             targets: selected,
-            groups: groups.collect(),
+            groups: inventory.list_groups(),
+            hosts: inventory.host_order.clone(),
             ..SiteVars::default()
         }
     }
@@ -377,21 +386,4 @@ fn is_read_by_ansible(path: &str) -> bool {
     let (directories, name) = path.rsplit_once('/').unwrap_or(("", path));
     let has_known_extension = EXTENSIONS.iter().any(|extension| name.ends_with(extension));
     !directories.contains('.') && (has_known_extension || !name.contains('.'))
-}
-
-/// Refuses an `ansible.cfg` with which Ansible combines variables differently. Returns the line of `ansible_managed`.
-fn check_ansible_config(sources: &Sources, findings: &mut Findings) -> Option<usize> {
-    let text = String::from_utf8_lossy(&sources.files.get(ANSIBLE_CONFIG)?.bytes);
-
-    let mut managed_line = None;
-    for (index, line) in text.lines().enumerate() {
-        let (name, value) = line.split_once(['=', ':']).unwrap_or_default();
-        if name.trim() == "ansible_managed" {
-            managed_line = Some(index + 1);
-        } else if name.trim() == "hash_behaviour" && value.trim().starts_with("merge") {
-            let message = "a site replaces whole variables; use the filter `combine`, and remove hash_behaviour";
-            findings.error(ANSIBLE_CONFIG, index + 1, message);
-        }
-    }
-    managed_line
 }

@@ -349,6 +349,7 @@ fn read_template(
     Ok(JobTemplate {
         name,
         text,
+        dest: template.dest.display().to_string(),
         options: Options {
             is_ansible: template.syntax == Syntax::Ansible,
             is_strict: hook.files.is_strict,

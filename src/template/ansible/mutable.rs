@@ -1,7 +1,8 @@
 //! Lists and mappings that a template can change, as in `{% set _ = names.append(name) %}`.
 
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use indexmap::IndexMap;
 use minijinja::tests::is_sameas;
@@ -181,6 +182,50 @@ fn convert(value: &Value, is_literal: bool) -> Value {
         content: Mutex::new(items),
         is_literal,
     })
+}
+
+/// Copies the lists and mappings in a value, like Python's `deepcopy`. Deferred items stay deferred.
+pub(crate) fn copy_deeply(value: &Value) -> Value {
+    copy_once(value, &mut BTreeMap::new())
+}
+
+/// Copies a value, unless `copies` has its identity. A collection that occurs twice thus stays one collection.
+fn copy_once(value: &Value, copies: &mut BTreeMap<usize, Value>) -> Value {
+    if value.downcast_object_ref::<Deferred>().is_some() {
+        let original = value.clone();
+        let copy = OnceLock::new();
+        return defer(move || {
+            // Read the original each time, because each read of a failed item reports the failure.
+            let item = resolve(original.clone());
+            Value::clone(copy.get_or_init(|| copy_deeply(&item)))
+        });
+    }
+
+    let Some(identity) = find_identity(value) else {
+        return value.clone();
+    };
+    if let Some(copy) = copies.get(&identity) {
+        return copy.clone();
+    }
+
+    let copy = if let Some(list) = value.downcast_object_ref::<List>() {
+        let items = list
+            .lock()
+            .iter()
+            .map(|item| copy_once(item, copies))
+            .collect::<Vec<Value>>();
+        to_mutable(&Value::from(items))
+    } else if let Some(mapping) = value.downcast_object_ref::<Mapping>() {
+        let mut pairs = mapping.lock().clone();
+        for item in pairs.values_mut() {
+            *item = copy_once(item, copies);
+        }
+        to_mutable(&Value::from_object(pairs))
+    } else {
+        value.clone()
+    };
+    copies.insert(identity, copy.clone());
+    copy
 }
 
 /// Returns the memory address of a mutable list or mapping, like Python's `id()`. Returns `None`

@@ -63,3 +63,17 @@ pub(crate) fn explain_unsupported(name: &str) -> Option<&'static str> {
         _ => return None,
     })
 }
+
+/// Rewrites the advice of [`explain_unsupported`] in a message for a site, which has no keys.
+pub(crate) fn to_site_advice(message: &str) -> String {
+    message
+        .replace(
+            "value in `vars`, or read a key with `get`",
+            "value in a variable or a secret",
+        )
+        .replace("result in `vars`", "result in a variable or a secret")
+        .replace(
+            "store the secret in a key",
+            "supply the secret with `--secrets`",
+        )
+}

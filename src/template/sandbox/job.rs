@@ -55,6 +55,8 @@ pub(crate) struct JobTemplate {
     /// The template's name in errors and warnings.
     pub(crate) name: String,
     pub(crate) text: String,
+    /// The path of the rendered file. Only the rendering of a site's template needs it.
+    pub(crate) dest: String,
     pub(crate) options: Options,
     /// The environment variables that the template can read with `env()`.
     pub(crate) environment: BTreeMap<String, String>,
@@ -96,6 +98,7 @@ impl Job {
                 text,
                 options,
                 environment,
+                ..
             } = template;
             let without_text = |warnings| Output {
                 warnings,
@@ -136,7 +139,7 @@ impl Job {
     ) -> Result<Output, RenderError> {
         let JobTemplate { name, text, .. } = template;
         let json = match self.task {
-            Task::Render => return site::render(site, name, text),
+            Task::Render => return site::render(site, name, text, &template.dest),
             Task::Check | Task::CheckSyntax | Task::Scan => {
                 serde_json::to_string(&site::scan(site, name, text)?)
             }

@@ -69,6 +69,7 @@ fn ask<T: DeserializeOwned>(
         templates: vec![JobTemplate {
             name: name.to_owned(),
             text,
+            dest: String::new(),
             options: Options::SITE,
             environment: BTreeMap::new(),
         }],

@@ -34,14 +34,16 @@ fn to_vars(defaults: &str) -> SiteVars {
         targets: BTreeMap::from([
             ("a.example".into(), to_target(&[0])),
             ("b".into(), to_target(&[0, 1])),
+            ("10.0.0.9".into(), to_target(&[0])),
             ("@web".into(), to_target(&[0])),
         ]),
-        groups: BTreeMap::from([("web".into(), vec!["a.example".into(), "b".into()])]),
+        groups: vec![("web".into(), vec!["a.example".into(), "b".into()])],
+        hosts: vec!["b".into(), "a.example".into()],
         ..SiteVars::default()
     }
 }
 
-/// Returns the rendered text, or the error.
+/// Returns the rendered text followed by its warnings, or the error.
 fn render(vars: &SiteVars, target: &str, text: &str) -> String {
     let mut tree = Tree::empty("/s", Api::V2, 1);
     let secret = VarValue::Text(SECRET.into()).to_json();
@@ -57,6 +59,7 @@ fn render(vars: &SiteVars, target: &str, text: &str) -> String {
         templates: vec![JobTemplate {
             name: "t".into(),
             text: text.into(),
+            dest: "/etc/shop.conf".into(),
             options: Options::SITE,
             environment: BTreeMap::new(),
         }],
@@ -74,11 +77,12 @@ fn render(vars: &SiteVars, target: &str, text: &str) -> String {
         ..Job::default()
     };
     match Batch::default().run(&job, &Arc::new(tree)) {
-        Ok(rendering) => rendering.texts.concat(),
+        Ok(rendering) => rendering.texts.concat() + &rendering.warnings.concat(),
         Err(error) => error.to_string(),
     }
 }
 
+/// The expected texts are the output of ansible-core 2.19.
 #[test]
 fn variables_are_evaluated_lazily_and_keep_their_types() {
     #[rustfmt::skip]
@@ -96,6 +100,10 @@ fn variables_are_evaluated_lazily_and_keep_their_types() {
         ("a: {x: 1, y: '{{ omit }}'}", "{{ a }}", "{'x': 1}"),
         ("a: ['{{ port }}', 1]", "{% set _ = a.sort() %}{{ a.pop() }}", "80"),
         ("a: '{{ port }}'", "{% set port = 1 %}{{ a }}", "80"),
+        ("{a: [1], b: '{{ a }}'}", "{% set _ = b.append(2) %}{{ b }} {{ a }}", "[1, 2] [1]"),
+        ("{a: [1], b: '{% set _ = a.append(2) %}{{ a }}'}", "{{ b }} {{ a }} {{ b }}", "[1, 2] [1] [1, 2]"),
+        ("{a: {x: [1]}, b: '{{ a }}'}", "{% set _ = a.x.append(2) %}{{ a.x }} {{ b.x }}", "[1, 2] [1]"),
+        ("{a: [1], b: ['{{ a }}', '{{ a }}']}", "{{ b | to_yaml }}", "- [1]\n- [1]\n"),
         ("a: !unsafe '{{ port }}'", "{{ a }}", "{{ port }}"),
         (r#"a: '{{ "ab" | regex_replace("(a)b", "\1") }}{{ "\n" }}'"#, "{{ a }}", r"a\n"),
         ("", "{{ env | default(1) }} {{ backends is defined }}", "1 False"),
@@ -119,6 +127,10 @@ fn a_host_sees_its_inventory_secrets_and_backends() {
         ("a.example", "{{ inventory_hostname_short }}", "a"),
         ("b", "{{ groups.web | map('extract', hostvars, 'url') | join(' ') }}", "a.example:80 b:81"),
         ("b", "{{ hostvars.b.user }} {{ hostvars.b.own is defined }}", "www False"),
+        ("10.0.0.9", "{{ inventory_hostname_short }}", "10.0.0.9"),
+        ("b", "{{ hostvars.values() | select | map(attribute='port') | join(' ') }}", "81 80"),
+        ("b", "{% set _ = groups.web.remove('b') %}{{ groups.web }}", "['a.example']"),
+        ("b", "{{ template_path | basename }}", "shop.conf.j2"),
         ("b", "{{ dsn }}", SECRET),
         ("b", "{% for b in backends('shop') %}{{ b.name }}={{ b.endpoint }};{% endfor %}", "x=x:80;y=y:80;"),
     ];
@@ -128,6 +140,17 @@ fn a_host_sees_its_inventory_secrets_and_backends() {
         let mut reachable = vars.clone();
         reachable.retain_reachable(&scan("t", text, &vars).expect(text).words, &[target.into()]);
         assert_eq!(render(&reachable, target, text), expected, "{text}");
+    }
+}
+
+#[test]
+fn a_result_that_may_differ_from_ansible_gets_a_warning() {
+    for (text, advice) in [
+        ("{{ template_path }}", "basename"),
+        ("{{ hostvars.b | list }}", "by name"),
+    ] {
+        let output = render(&to_vars(""), "b", text);
+        assert!(output.contains(advice), "{output}");
     }
 }
 
@@ -142,6 +165,8 @@ fn a_mistake_has_its_line_and_cause_but_no_secret() {
         ("a: !vault x", "{{ a }}", "--secrets"),
         ("a: '{{ token + 1 }}'", "{{ a }}", "variable `a`"),
         ("", "{% if nothing %}{% endif %}", "nothing"),
+        ("{a: [1], b: '{{ [a, a] }}'}", "{{ b | to_yaml }}", "occurs twice"),
+        ("", "{{ lookup('env', 'HOME') }}", "in a variable or a secret"),
         ("", "{{ not nothing }}", "nothing"),
         ("", "{{ nothing or 1 }}", "nothing"),
         ("", "{{ unset | default(1) }}", "--secrets"),
@@ -201,7 +226,7 @@ fn settings_use_only_what_the_client_knows() {
 
 #[test]
 fn format_1_has_only_the_reachable_variables() {
-    let stored = r#"{"format":1,"defaults":{},"layers":[{"port":{"integer":"80"}}],"overrides":{},"secrets":["token","unset"],"targets":{"@web":{"layers":[0],"group_names":[]}},"groups":{}}"#;
+    let stored = r#"{"format":1,"defaults":{},"layers":[{"port":{"integer":"80"}}],"overrides":{},"secrets":["token","unset"],"targets":{"@web":{"layers":[0],"group_names":[]}},"groups":[],"hosts":[]}"#;
 
     let mut vars = to_vars("other: 1");
     vars.retain_reachable(&BTreeSet::from(["port".into()]), &["@web".into()]);

@@ -20,7 +20,10 @@ pub(crate) struct SiteVars {
     /// The names of the service's secrets, whose values are in other keys.
     pub(crate) secrets: BTreeSet<String>,
     pub(crate) targets: BTreeMap<String, TargetVars>,
-    pub(crate) groups: BTreeMap<String, Vec<String>>,
+    /// The groups with their named hosts, in the order in which templates see them.
+    pub(crate) groups: Vec<(String, Vec<String>)>,
+    /// The keys of `hostvars`, in their order.
+    pub(crate) hosts: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,7 +90,8 @@ impl Default for SiteVars {
             overrides: Layer::new(),
             secrets: BTreeSet::new(),
             targets: BTreeMap::new(),
-            groups: BTreeMap::new(),
+            groups: Vec::new(),
+            hosts: Vec::new(),
         }
     }
 }
@@ -154,6 +158,7 @@ impl SiteVars {
             return;
         }
 
+        self.hosts.clear();
         if !words.contains("groups") {
             self.groups.clear();
         }

@@ -76,7 +76,7 @@ impl Failure {
     }
 
     pub(super) fn to_error(&self, name: &str) -> RenderError {
-        RenderError::at(name, self.line, &self.reason)
+        RenderError::at(name, self.line, &ansible::to_site_advice(&self.reason))
     }
 }
 

@@ -28,10 +28,15 @@ pub(crate) use scan::scan;
 /// The maximum nesting of a setting's value. It stops a value that contains itself.
 const DEPTH_MAX: usize = 30;
 
-/// Renders a file of a service.
-pub(crate) fn render(site: &Arc<Site>, name: &str, text: &str) -> Result<Output, RenderError> {
+/// Renders the file `dest` of a service.
+pub(crate) fn render(
+    site: &Arc<Site>,
+    name: &str,
+    text: &str,
+    dest: &str,
+) -> Result<Output, RenderError> {
     let session = Session::new(site, &site.target, Purpose::File);
-    let (text, mut warnings) = session.render(name, text)?;
+    let (text, mut warnings) = session.render(name, text, dest)?;
 
     let findings = findings::take();
     warnings.extend(findings.skipped_backends);

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use minijinja::value::{Enumerator, Object, Value};
@@ -18,6 +19,12 @@ use crate::template::{ansible, trace};
 use crate::util::user_file::excerpt;
 
 type Evaluated = Result<Value, Failure>;
+
+const TEMPLATE_PATH: &str = "template_path";
+
+const PATH_WARNING: &str = ": `template_path` is only the file's name, while Ansible may add directories; write `template_path | basename`";
+
+const LISTING_WARNING: &str = ": the variables of a host in `hostvars` are listed in another order than in Ansible, and without its facts; read them by name";
 
 /// The reader of the variables. Only a file may depend on secrets, backends and `host`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +56,8 @@ struct Memory {
     /// The reason why the last undefined variable has no value.
     undefined: Option<String>,
     warnings: BTreeSet<String>,
+    /// The file name of the template, unless the session evaluates settings.
+    template_name: Option<String>,
 }
 
 /// The result of a variable or an item, once its evaluation has begun.
@@ -56,8 +65,12 @@ struct Memory {
 struct Memo(Mutex<Option<Evaluated>>);
 
 /// The context of a template. Unlike an item, a variable can fail with the template's line.
-#[derive(Debug)]
-struct Context(Scope);
+struct Context {
+    scope: Scope,
+    /// The template's own copy of each variable that it has read. As in Ansible, its changes to a
+    /// list or a mapping do not reach the templates in other variables.
+    copies: Mutex<BTreeMap<String, Value>>,
+}
 
 impl Session {
     pub(super) fn new(site: &Arc<Site>, target: &str, purpose: Purpose) -> Self {
@@ -75,12 +88,16 @@ impl Session {
         &self,
         name: &str,
         text: &str,
+        dest: &str,
     ) -> Result<(String, Vec<String>), RenderError> {
         let scope = &self.0;
         if !scope.site.vars.targets.contains_key(&*scope.target) {
             let reason = "the service has no variables for this host; apply the site again";
             return Err(Failure::new(reason).to_error(name));
         }
+
+        let file_name = dest.rsplit('/').next().unwrap_or_default();
+        lock(&scope.memory).template_name = Some(format!("{file_name}.j2"));
 
         let rendered = scope.run(None, text, Kind::File);
         let text = rendered
@@ -137,6 +154,10 @@ impl Scope {
             vars.find(&self.target, name)
         };
 
+        if definition.is_none() && name == TEMPLATE_PATH && self.purpose == Purpose::File {
+            return Some(Ok(Value::from(lock(&self.memory).template_name.clone()?)));
+        }
+
         // Fail even before `default`, because Ansible would have had a value.
         if definition.is_none() && ansible::is_fact(name) {
             return Some(Err(Failure::new(format!(
@@ -181,30 +202,22 @@ impl Scope {
         let value = match name {
             "group_names" => {
                 let target = vars.targets.get(&*self.target);
-                Value::from(
-                    target
-                        .map(|target| target.group_names.clone())
-                        .unwrap_or_default(),
-                )
+                to_list(target.map_or(&[][..], |target| target.group_names.as_slice()))
             }
-            "groups" => Value::from_pairs(vars.groups.clone()),
-            "hostvars" => {
-                let hosts = vars
-                    .targets
-                    .keys()
-                    .filter(|target| !target.starts_with('@'));
-                Value::from_pairs(hosts.map(|host| {
-                    let scope = Self {
-                        target: host.as_str().into(),
-                        purpose: Purpose::HostVars,
-                        ..self.clone()
-                    };
-                    (host.as_str(), Value::from_object(scope))
-                }))
-            }
-            "inventory_hostname_short" => {
-                Value::from(self.find_host_name()?.split('.').next().unwrap_or_default())
-            }
+            "groups" => Value::from_pairs(
+                vars.groups
+                    .iter()
+                    .map(|(group, hosts)| (group.as_str(), to_list(hosts))),
+            ),
+            "hostvars" => Value::from_pairs(vars.hosts.iter().map(|host| {
+                let scope = Self {
+                    target: host.as_str().into(),
+                    purpose: Purpose::HostVars,
+                    ..self.clone()
+                };
+                (host.as_str(), Value::from_object(scope))
+            })),
+            "inventory_hostname_short" => Value::from(to_short_name(self.find_host_name()?)),
             _ => Value::from(self.find_host_name()?),
         };
         Ok(ansible::to_mutable(&value))
@@ -302,7 +315,14 @@ impl Scope {
     fn run(&self, variable: Option<&str>, text: &str, kind: Kind) -> Evaluated {
         let source = language::prepare(text, kind)?;
         let (program, services) = language::compile(&source, kind)?;
-        for warning in &source.warnings {
+
+        let mut warnings = Vec::from_iter(source.warnings.iter().map(String::as_str));
+        let reads_path = program.names.read.contains(TEMPLATE_PATH)
+            && self.site.vars.find(&self.target, TEMPLATE_PATH).is_none();
+        if reads_path && !text.contains("basename") {
+            warnings.push(PATH_WARNING);
+        }
+        for warning in warnings {
             let place = variable.map(|name| format!(": {}", describe_variable(name)));
             lock(&self.memory)
                 .warnings
@@ -320,7 +340,10 @@ impl Scope {
             });
         }
 
-        let context = Value::from_object(Context(self.clone()));
+        let context = Value::from_object(Context {
+            scope: self.clone(),
+            copies: Mutex::default(),
+        });
         language::run(&program, &engine, context).map_err(|mut failure| {
             if failure.is_undefined {
                 failure.reason = self.explain_undefined(&failure.reason);
@@ -383,7 +406,15 @@ impl Object for Scope {
         self.look_up(name.as_str()?).map(to_item)
     }
 
+    fn is_true(self: &Arc<Self>) -> bool {
+        true
+    }
+
     fn enumerate(self: &Arc<Self>) -> Enumerator {
+        lock(&self.memory)
+            .warnings
+            .insert(LISTING_WARNING.to_owned());
+
         let mut names = BTreeSet::from([
             "group_names",
             "groups",
@@ -397,10 +428,38 @@ impl Object for Scope {
     }
 }
 
+impl fmt::Debug for Context {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.scope, out)
+    }
+}
+
 impl Object for Context {
     fn get_value(self: &Arc<Self>, name: &Value) -> Option<Value> {
-        self.0.look_up(name.as_str()?).map(to_variable)
+        let name = name.as_str()?;
+        let value = to_variable(self.scope.look_up(name)?);
+
+        let mut copies = lock(&self.copies);
+        let copy = copies
+            .entry(name.to_owned())
+            .or_insert_with(|| ansible::copy_deeply(&value));
+        Some(copy.clone())
     }
+}
+
+fn to_list(names: &[String]) -> Value {
+    names
+        .iter()
+        .map(|name| Value::from(name.as_str()))
+        .collect()
+}
+
+/// Returns a host's name without its domain. An IP address has no domain.
+fn to_short_name(name: &str) -> &str {
+    if name.parse::<IpAddr>().is_ok() {
+        return name;
+    }
+    name.split('.').next().unwrap_or_default()
 }
 
 /// Turns a failure into a value that fails the template when it is looked up.

@@ -164,6 +164,7 @@ impl<'h> Templates<'h> {
         Ok(JobTemplate {
             name,
             text,
+            dest: template.dest.display().to_string(),
             options,
             environment,
         })
@@ -211,6 +212,7 @@ pub(crate) fn check_syntax(name: &str, text: &str) -> Result<(), SandboxError> {
     let template = JobTemplate {
         name: name.to_owned(),
         text: text.to_owned(),
+        dest: String::new(),
         options: Options::default(),
         environment: BTreeMap::new(),
     };

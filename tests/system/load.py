@@ -1,6 +1,7 @@
 """load.py HOST[:PORT]: send 20 requests a second, and print the time, the status and the first line of each page."""
 
 import contextlib
+import os
 import sys
 import time
 from datetime import UTC, datetime
@@ -20,7 +21,10 @@ def fetch(address):
 
 def main(address):
     while True:
-        print(f"{datetime.now(UTC):%T.%f}", *fetch(address), flush=True)
+        started = datetime.now(UTC)
+        status, page = fetch(address)
+        # Use one write, so that neither a reader nor SIGTERM finds a partial line.
+        os.write(sys.stdout.fileno(), f"{started:%T.%f} {status} {page}\n".encode())
         time.sleep(0.05)
 
 

@@ -259,11 +259,18 @@ impl Attempt {
     }
 }
 
-/// Returns `plan` with the check and the command of the version in `inputs`.
+/// Returns `plan` with the check and the reload of the version in `inputs`.
 fn with_commands_of(plan: &StatePlan, inputs: &BalancerInputs) -> StatePlan {
     let mut plan = plan.clone();
     plan.hook = Arc::clone(&inputs.hook);
-    Arc::make_mut(&mut plan.spec).words = inputs.hook.words.iter().map(OsString::from).collect();
+
+    // Skip the `systemctl enable` of the hook's command. It reloads systemd up to three times, and
+    // a dead backend would get requests for those seconds.
+    let site = inputs.hook.site.as_ref();
+    Arc::make_mut(&mut plan.spec).words = match site.and_then(|site| site.unit.as_deref()) {
+        Some(unit) => Vec::from(["systemctl", "reload-or-restart", unit].map(OsString::from)),
+        None => inputs.hook.words.iter().map(OsString::from).collect(),
+    };
     plan
 }
 

@@ -6,12 +6,13 @@ use super::deadline::WaitDeadline;
 use super::explain::{self, SilentHosts, describe, indent, name_phase, to_line};
 use super::faults::describe_lost_instances;
 use super::hooks::{
-    DETAILED_FAILURES_MAX, HookLine, detail_hook, find_participant, find_rollout, is_unfinished,
-    list_hosts_at, name_stage, summarize_hook,
+    DETAILED_FAILURES_MAX, HookLine, RETIRED, detail_hook, find_participant, find_rollout,
+    is_unfinished, list_hosts_at, name_stage, summarize_hook,
 };
 use super::status::list_notes;
 use super::suspects::{describe_suspects, read_change};
 use crate::ctl::session::Session;
+use crate::ctl::site_names::find_service;
 use crate::fleet::rollout::{
     AutomaticUndo, ChangeOutcome, ChangeProgress, Group, HookResult, HookStage, ListedHalt,
     ListedRollout, Overview, Phase, Supersession, Suspect,
@@ -289,6 +290,11 @@ impl FollowedChange {
     /// host's rollout phase and any reason for the wait.
     fn to_step<'a>(&'a self, hook: &'a HookResult) -> HookLine<'a> {
         let mut step = HookLine::new(hook);
+        if self.is_retired(hook) {
+            step.state = RETIRED;
+            step.is_left_out = false;
+        }
+
         if self.is_superseded() && hook.stage == HookStage::Applied {
             let is_reverted = matches!(
                 self.progress.outcome,
@@ -317,6 +323,20 @@ impl FollowedChange {
             }
         }
         step
+    }
+
+    /// Returns whether the hook is a site's service that this change has retired on its host.
+    fn is_retired(&self, hook: &HookResult) -> bool {
+        if hook.stage != HookStage::Removed || hook.group.to_site().is_none() {
+            return false;
+        }
+
+        // The hook is gone, so the host's source of hooks has the result.
+        self.progress.hooks.iter().any(|source| {
+            source.host == hook.host
+                && source.changed == Some(true)
+                && find_service(&source.group) == find_service(&hook.group)
+        })
     }
 
     fn summarize(&self, deadline: &WaitDeadline) -> String {

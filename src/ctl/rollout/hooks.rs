@@ -15,6 +15,9 @@ use crate::fleet::rollout::{Group, HookResult, HookStage, ListedHost, ListedRoll
 /// can fail on all hosts at once, but usually in the same way, so a few examples are enough.
 pub(super) const DETAILED_FAILURES_MAX: usize = 3;
 
+/// The state of a site's service that has left its host.
+pub(super) const RETIRED: &str = "retired";
+
 /// The status line for one hook on one host, as printed by commands such as `rollout wait`.
 pub(super) struct HookLine<'a> {
     pub(super) group: &'a Group,
@@ -41,7 +44,7 @@ impl<'a> HookLine<'a> {
     }
 
     pub(super) fn is_applied(&self) -> bool {
-        self.state == name_stage(HookStage::Applied)
+        self.state == name_stage(HookStage::Applied) || self.state == RETIRED
     }
 
     /// Returns whether the line only says that a host reads the definition of a site's service.

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use crate::api::Api;
 use crate::ctl::session::Session;
-use crate::ctl::site_names::{find_site, name_keys};
+use crate::ctl::site_names::{abbreviate_commit, find_site, name_keys, split_commit};
 use crate::ctl::terminal::diff::to_safe_line;
 use crate::fleet::history::{HistoryEntry, HistoryQuery};
 use crate::fleet::rollout::{ListedHalt, ListedRollout, Suspect};
@@ -131,7 +131,11 @@ fn describe_change(change: &HistoryEntry) -> Vec<String> {
         keys.join(", "),
         change.by
     );
-    if let Some(subject) = change.message.iter().flat_map(|text| text.lines()).next() {
+    let (message, commit) = split_commit(change);
+    if let Some(commit) = commit {
+        summary += &format!(" ({})", abbreviate_commit(commit));
+    }
+    if let Some(subject) = message.lines().next() {
         summary += &format!(": {subject}");
     }
     if let Some(site) = find_site(change) {

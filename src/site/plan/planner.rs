@@ -362,9 +362,13 @@ fn describe_hosts(input: &PlanInput<'_>, stored: &Assignments, bound: &Assignmen
 
     let mut left_out = Vec::from_iter(input.compiled.header.members.keys().map(String::as_str));
     left_out.retain(|name| !bound.targets.contains_key(*name));
-    if !left_out.is_empty() && stored != bound {
+    let is_first_apply = stored.targets.is_empty() && stored != bound;
+    let drops_member = left_out
+        .iter()
+        .any(|name| stored.targets.contains_key(*name));
+    if !left_out.is_empty() && (is_first_apply || drops_member) {
         notes.push(format!(
-            "`all` leaves out the members that no group names: {}",
+            "members that no group names run no services, and are not in `all`: {}",
             join_names(left_out)
         ));
     }

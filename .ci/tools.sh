@@ -57,5 +57,14 @@ provide_tools() {
     micromamba create --quiet --yes --prefix "$work/conda" --channel conda-forge "${prebuilt[@]}"
     PATH=$PATH:$work/conda/bin
   fi
-  [ ${#crates[@]} = 0 ] || start_job tools cargo install --debug --locked --quiet "${crates[@]}"
+  [ ${#crates[@]} = 0 ] || start_crates "${crates[@]}"
+}
+
+# start_crates NAME...: start the job `tools`. It optimizes only the code that compresses and hashes the packages.
+start_crates() {
+  local crate options=()
+  for crate in keccak lzma-sys sha2 zlib-rs; do
+    options+=(--config "profile.dev.package.$crate.opt-level=2")
+  done
+  start_job tools cargo install --debug --locked --quiet --config profile.dev.debug-assertions=false "${options[@]}" "$@"
 }

@@ -102,13 +102,17 @@ start_jobs_before() {
     await_release
     niceness=0 start_job packages packaging/build --programs "$programs"
     start_job_after packages lintian sh -c 'lintian --fail-on error,warning target/package/*.deb'
-    niceness=0 start_job_after packages system bash -ec "$(declare -f run_system_tests); run_system_tests ${work@Q}/package"
   fi
   if [ "$1" = discovery ] && is_selected v3; then
     await_release
     count_job v3-tools
     # More workers than cores, since most tests wait.
-    niceness=0 start_job v3 tests/v3/run --programs "$programs" --numprocesses 4 --dist loadfile --durations 10
+    niceness=0 start_job v3 tests/v3/run --programs "$programs" --numprocesses 5 --dist loadfile --durations 25
+  fi
+  # After the soak, whose fleets the booting hosts would starve.
+  if [ "$1" = clients ] && is_selected packages; then
+    await_job packages
+    niceness=0 start_job_after soak system bash -ec "$(declare -f run_system_tests); run_system_tests ${work@Q}/package"
   fi
   # After the last use of the debug programs, which this moves away.
   if [ "$1" = dependencies ] && is_selected install; then
@@ -234,7 +238,6 @@ define packages root "$hosts git lintian rpm squashfs-tools cargo-deb cargo-gene
   'the packages, on booted hosts'
 step_packages() {
   await_release
-  await_job packages
   await_job hosts
   counted rpm -K --nosignature target/package/oxetcd-*.rpm
   count_job system

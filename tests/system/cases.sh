@@ -5,13 +5,13 @@
 # fail MESSAGE: print a message and end the case.
 fail() { echo "  $*" >&2; exit 1; }
 
-# within SECONDS COMMAND...: repeat a command until it succeeds.
+# within SECONDS COMMAND...: repeat a command until it succeeds. A long wait polls less often, since each try starts processes.
 within() {
-  local end=$((SECONDS + $1))
+  local end=$((SECONDS + $1)) slow_from=$((SECONDS + 2))
   shift
   until "$@" >/dev/null 2>&1; do
     [ $SECONDS -lt $end ] || { "$@" || true; fail "timeout: $*"; }
-    sleep 0.1
+    sleep "0.$((SECONDS < slow_from ? 1 : 4))"
   done
 }
 

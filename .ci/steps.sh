@@ -23,6 +23,8 @@ programs=$target/release
 hosts='debootstrap iproute2 systemd-container curl openssl python3'
 # The example `seeds` runs these, which take forty times as long without optimization.
 seed_tests=(every_seed_holds the_bugs_of_hosts_are_caught)
+# The example `rollouts` runs these, which take seven times as long without optimization.
+rollout_tests=agent::rollout::tests::simulation::
 
 # Optimized like the packages, but without LTO. In one codegen unit, so that counts of instructions do not depend on how the
 # modules are partitioned.
@@ -134,7 +136,15 @@ define test any '' 'cargo test'
 step_test() { run_cargo_test; }
 
 define test-all root 'strace iproute2 systemd curl openssl' 'cargo test with the ignored tests, without the seeds of the simulation'
-step_test_all() { run_cargo_test --include-ignored "${seed_tests[@]/#/--skip=}"; }
+step_test_all() {
+  run_cargo_test --include-ignored "${seed_tests[@]/#/--skip=}" "--skip=$rollout_tests"
+  counted run_rollout_tests
+}
+
+run_rollout_tests() {
+  nice cargo rustc --quiet --example rollouts -- --test -C opt-level=1 -C codegen-units=1 -C overflow-checks=on &&
+    nice "$target/debug/examples/rollouts" --quiet "$rollout_tests"
+}
 
 run_cargo_test() {
   # Behind the release build, whose one thread all later suites wait for.

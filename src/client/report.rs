@@ -85,7 +85,12 @@ async fn publish(client: Arc<Client>, source: String, mut changes: watch::Receiv
         let (items, ttl) = changes.borrow_and_update().clone();
         let source = source.clone();
         if let Some(socket) = &socket {
-            let push = Push { source, ttl, items };
+            let push = Push {
+                source,
+                ttl,
+                retired: Vec::new(),
+                items,
+            };
             let pushing = push_again(connection.take(), socket, &push);
             connection = timeout(INTERVAL, pushing).await.ok().flatten();
         }
@@ -125,6 +130,7 @@ fn encode_for_older_daemon(push: &Push) -> Option<Vec<u8>> {
     Some(to_json(&Push {
         source: push.source.clone(),
         ttl: push.ttl,
+        retired: push.retired.clone(),
         items,
     }))
 }
@@ -177,6 +183,21 @@ pub(crate) async fn push(endpoints: &[Address], push: &Push) -> io::Result<()> {
             .map(drop);
     }
     response.map(drop)
+}
+
+/// Tells the daemon that the stopped announcer of `service` will not return.
+pub(crate) async fn report_retirement(client: &Client, service: &str) -> io::Result<()> {
+    let socket = client.local_daemon().find_report_socket(client).await;
+    let socket = socket.ok_or_else(unknown_socket)?;
+    let push = Push {
+        source: String::from("retirement"),
+        ttl: 0,
+        retired: vec![service.to_owned()],
+        items: Items::default(),
+    };
+    send(&socket, Method::PUT, STATUS_PATH, to_json(&push))
+        .await
+        .map(drop)
 }
 
 /// Reads the report of this host from its daemon, without the statuses of the hooks.

@@ -52,6 +52,7 @@ pub(super) fn report(global: &GlobalOptions, matches: &ArgMatches) -> Result<(),
     let push = Push {
         source: "files".to_owned(),
         ttl: FILES_TTL,
+        retired: Vec::new(),
         items,
     };
     session::block_on(global.total_timeout, async {

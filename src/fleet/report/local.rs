@@ -10,6 +10,9 @@ use super::{DEAD, Item, Items, Level, NAME_BYTES_MAX, NOT_RUNNING, Push, clean};
 /// has exited.
 const RETENTION: Duration = Duration::from_secs(3600);
 
+/// The detail of a service that was stopped for good. It stays listed, so that the leader sees why it has ended.
+const RETIRED: &str = "retired";
+
 /// The maximum number of tracked processes. At the limit, the process whose status expires first is evicted.
 const SOURCES_MAX: usize = 1024;
 
@@ -43,6 +46,12 @@ impl Statuses {
             if *expiry <= now {
                 old.services
                     .retain(|old| new.services.iter().all(|service| service.key != old.key));
+                for service in &mut old.services {
+                    if push.retired.contains(&service.name) {
+                        service.outdate(NOT_RUNNING, Level::Ok);
+                        RETIRED.clone_into(&mut service.detail);
+                    }
+                }
                 old.locks.clear();
                 // The omitted hooks of an ended process are still missing, until a successor reports.
                 if old.hooks.is_empty() || !new.hooks.is_empty() {
@@ -90,7 +99,10 @@ impl Statuses {
                     hook.outdate(DEAD, Level::Problem);
                 }
                 for service in &mut items.services {
-                    service.outdate(NOT_RUNNING, Level::Warning);
+                    let is_retired = service.state == NOT_RUNNING && service.detail == RETIRED;
+                    if !is_retired {
+                        service.outdate(NOT_RUNNING, Level::Warning);
+                    }
                 }
                 items.backups.iter_mut().for_each(Item::doubt);
             }

@@ -230,6 +230,9 @@ pub(crate) struct Push {
     /// The lifetime of this status, in seconds. If no update arrives within it, the daemon assumes
     /// that the process has exited.
     pub(crate) ttl: u16,
+    /// The names of the services whose announcers the sender has stopped for good.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) retired: Vec<String>,
     #[serde(flatten)]
     pub(crate) items: Items,
 }

@@ -126,6 +126,7 @@ fn a_member_restores_its_statuses_until_they_are_pushed() {
         reporter.push(Push {
             source,
             ttl: 600,
+            retired: Vec::new(),
             items,
         });
     };
@@ -182,6 +183,7 @@ fn an_ended_process_is_listed_until_another_replaces_it() {
     let push = |source: &str| Push {
         source: source.to_owned(),
         ttl: 10,
+        retired: Vec::new(),
         items: Items {
             services: vec![Item::new("web", "announced", Level::Ok).with_key("/web")],
             locks: vec![Item::new("/job", "holding", Level::Ok)],
@@ -206,6 +208,41 @@ fn an_ended_process_is_listed_until_another_replaces_it() {
     assert_eq!(
         (both.hooks.len(), both.services.len(), both.locks.len()),
         (1, 2, 2)
+    );
+}
+
+#[test]
+fn only_a_retired_service_ends_without_a_warning() {
+    let mut statuses = Statuses::default();
+    let now = Instant::now();
+    let to_push = |name: &str, ttl: u16| Push {
+        source: name.to_owned(),
+        ttl,
+        retired: Vec::new(),
+        items: Items {
+            services: vec![Item::new(name, "starting", Level::Warning).with_key(name)],
+            ..Items::default()
+        },
+    };
+    for (name, ttl) in [("crashed", 0), ("retired", 0), ("running", 10)] {
+        statuses.push(to_push(name, ttl), now);
+    }
+
+    let notice = r#"{"source":"hook","ttl":0,"retired":["retired","running"]}"#;
+    statuses.push(serde_json::from_str(notice).expect("a push"), now);
+
+    let services = statuses.collect(now).services;
+    assert_eq!(
+        Vec::from_iter(
+            services
+                .iter()
+                .map(|item| (item.state.as_str(), item.level))
+        ),
+        [
+            (NOT_RUNNING, Level::Warning),
+            (NOT_RUNNING, Level::Ok),
+            ("starting", Level::Warning)
+        ]
     );
 }
 

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use crate::agent::hook::command::CommandSpec;
 use crate::agent::hook::plan::TIMEOUT;
 use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Attempt};
-use crate::agent::hook::reconcile::owned_units::{ANNOUNCER, has_systemd};
+use crate::agent::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, to_service};
 use crate::agent::unit::run_systemctl;
+use crate::client::report::report_retirement;
 
 /// Returns whether systemd shows `unit` with a property, such as `CanReload=yes`.
 pub(super) async fn has_property(unit: &str, property: &str) -> Result<bool, ApplyError> {
@@ -56,6 +57,12 @@ impl Attempt {
             let disabled = self.call_systemctl(&["disable", "--", unit]).await;
             if unit.starts_with(ANNOUNCER) {
                 disabled?;
+                if self.plan.hook.site.is_some()
+                    && let Some(service) = to_service(unit)
+                {
+                    // Ignore an error, which only leaves a warning in the host's report for an hour.
+                    let _ = Box::pin(report_retirement(&self.client, service)).await;
+                }
             }
             self.log(&format!("stopped {unit}"));
         }

@@ -141,7 +141,7 @@ fn hosts_can_parse_each_kind_of_service() {
 #[test]
 fn edits_without_an_effect_change_no_key() {
     let saved = "\u{feff}# A comment.\r\nport: '8000'\r\nrestart: shop.service\r\nhealth: /index.html\r\n\
-                 prepare: apt-get update && apt-get install -y python3\r\n";
+                 prepare: apt-get update && apt-get install -y python3 -o DPkg::Lock::Timeout=120\r\n";
     let compiled = compile_example(&[
         (SHOP, saved),
         ("services/shop/files/srv/shop/index.html.j2~", "old"),

@@ -430,7 +430,14 @@ impl RemovalTask {
     }
 
     fn show_failure(&self, error: &RemovalError) {
-        let reason = format!("not retired: {error}");
+        let unit = self.hook.site.as_ref().and_then(|site| site.unit.as_ref());
+        let reason = match (error, unit) {
+            // The service has left the site, so no apply can correct its check.
+            (RemovalError::Step(ApplyError::HookCheck(_)), Some(unit)) => format!(
+                "not retired: `check` fails without the service's files; stop {unit} on this host, or remove what refers to them"
+            ),
+            _ => format!("not retired: {error}"),
+        };
         (self.print)(Some(&self.name), &format!("{reason}; retrying"));
 
         let index = self.note.index;

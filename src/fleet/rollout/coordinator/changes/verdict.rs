@@ -354,6 +354,8 @@ impl<'a> Judge<'a> {
             Some("the hook was failing before the change")
         } else if !covered.hosts.contains(host) {
             Some("the failed hook is not one of those that watched its keys")
+        } else if !incident.is_trusted && incident.hook.is_leaving() {
+            Some("the failed host no longer has the service")
         } else if !incident.is_trusted {
             Some(
                 "the failed host has not proven its name, or its role may not read the hook's keys",

@@ -21,7 +21,8 @@ def site(programs, processes):
 
 
 def fail_after_w1(site):
-    assert "undone" in site.ctl("apply", ".", "--first", "w1", status=FAILED)
+    printed = site.ctl("apply", ".", "--first", "w1", status=FAILED)
+    assert "failed on w2" in printed and "was undone" in printed
 
 
 @pytest.mark.parametrize("stays", [False, True])

@@ -102,7 +102,9 @@ pub(crate) fn inherit_pending_command(
     file: &RecordFile,
     record: &mut RenderRecord,
 ) -> Result<(), StateError> {
-    if plan.hook.source.is_none() || !has_unfinished_predecessor(plan) {
+    if plan.hook.source.is_none()
+        || find_predecessor(plan, |earlier| earlier.is_command_pending).is_none()
+    {
         return Ok(());
     }
 
@@ -112,19 +114,46 @@ pub(crate) fn inherit_pending_command(
     file.save(record).map_err(StateError::Write)
 }
 
-/// Returns whether one of this hook's output files was last written by another hook, which then
-/// stopped before its command had succeeded.
-fn has_unfinished_predecessor(plan: &StatePlan) -> bool {
-    plan.resolved_dests().into_iter().any(|dest| {
+/// Lets a site's renamed service skip the `prepare` that has passed under its old name, and with
+/// it the restart. Call this before [`claim`].
+pub(crate) fn inherit_preparation(
+    plan: &StatePlan,
+    file: &RecordFile,
+    record: &mut RenderRecord,
+) -> Result<(), StateError> {
+    let (Some(command), Some(_)) = (plan.digest_prepare(), &plan.hook.site) else {
+        return Ok(());
+    };
+    if !record.has_never_passed() || !record.preparation.is_empty() {
+        return Ok(());
+    }
+
+    let Some(earlier) = find_predecessor(plan, |earlier| earlier.preparation.has_passed(&command))
+    else {
+        return Ok(());
+    };
+    record.preparation = earlier.preparation;
+    file.save(record).map_err(StateError::Write)
+}
+
+/// Returns the record of a stopped hook that has last written one of this hook's files.
+fn find_predecessor(
+    plan: &StatePlan,
+    is_wanted: impl Fn(&RenderRecord) -> bool,
+) -> Option<RenderRecord> {
+    for dest in plan.resolved_dests() {
         let path = to_path(plan, &dest);
         let writer = fs::read_to_string(&path).unwrap_or_default();
         if writer.is_empty() || writer == plan.name {
-            return false;
+            continue;
         }
 
-        let state = plan.state.with_file_name(format!("{writer}.rendered"));
-        RenderRecord::peek(&state).is_command_pending && lock_file::lock(&path).is_ok()
-    })
+        let record = RenderRecord::peek(&plan.state.with_file_name(format!("{writer}.rendered")));
+        if is_wanted(&record) && lock_file::lock(&path).is_ok() {
+            return Some(record);
+        }
+    }
+    None
 }
 
 fn to_path(plan: &StatePlan, dest: &Path) -> PathBuf {

@@ -24,24 +24,20 @@ shop_check_retired() {
   done
 }
 
-# The service moves to h1, and grows to three hosts. While h1 is off, a bad version and a good one follow.
+# The service grows to three hosts, and h1 loses power. While h1 is off, a bad version and a good one follow.
 scenario_shop_hosts() {
-  local before
-  shop_start_load
-  shop_place web hosts 'h1, h3'
-  shop_apply
-  shop_check_retired shop h2
-  within 30 shop_serves h4 h1 h3
+  local before no_retries=/etc/nginx/conf.d/no-retries.conf
+  # Until a dead backend's announcement expires, only nginx's default retries save its requests. Each apply reloads nginx.
+  host_run h4 mv "$no_retries" "$no_retries.off"
   shop_place web hosts 'h1, h2, h3'
   shop_apply
-
-  # An orderly stop withdraws the instance, so that no request is lost to the detection delay.
-  host_run h1 systemctl stop shop
   host_crash h1
+  shop_start_load
   within 60 shop_serves h4 h2 h3
+  host_run h4 mv "$no_retries.off" "$no_retries"
+
   before=$(shop_print_starts shop h2 h3)
   shop_edit unit s/http.server/http.servr/
-  shop_set shop health-timeout 5
   shop_apply_bad 'http\.servr'
   is 1 grep -cxF "$before" <<<"$(shop_print_starts shop h2 h3)"
 
@@ -114,21 +110,28 @@ scenario_shop_service() {
   shop_check_retired blog h2 h3
   host_run h4 test ! -e /etc/nginx/conf.d/blog.conf
   host_run h2 test -x /usr/bin/blog
+  within 30 shop_run '! etcdctl doctor | grep blog'
   shop_check_no_outage
 }
 
-# h2 becomes a second balancer, beside its backend. The check notes each host that gets the bad template.
+# h2 moves from the group web to edge, and h1 takes its place. The check notes each host that gets the bad template.
 scenario_shop_balancers() {
   shop_start_load
+  shop_place web hosts 'h1, h3'
   shop_place edge hosts 'h2, h4'
   shop_set edge check 'nginx -t || { touch /run/bad-template; exit 1; }'
   shop_apply
+  shop_check_retired shop h2
+  within 30 shop_serves h2 h1 h3
+  within 30 shop_serves h4 h1 h3
 
   shop_edit nginx s/proxy_pass/proxy_pas/
   shop_apply_bad 'unknown directive "proxy_pas"'
   is 1 grep -cx bad-template <<<"$(host_run h2 ls /run; host_run h4 ls /run)"
 
-  # Each restart needs both balancers to follow.
+  # Each restart needs both balancers to follow, one of them beside its backend.
+  shop_place web hosts 'h2, h3'
+  shop_apply
   print_failure 0 shop_run 'etcdctl restart shop' >/dev/null
   within 30 shop_serves h2 h2 h3
 

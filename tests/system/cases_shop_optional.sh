@@ -2,22 +2,22 @@
 #
 # shellcheck shell=bash
 
-# shop_try_mistake FILE SCRIPT PATTERN: check that an edit with sed fails on a host with such a message, and is undone.
+# shop_try_mistake FILE SCRIPT PATTERN...: check that an edit with sed fails on a host with such a message, and is undone.
 shop_try_mistake() {
   shop_set shop health-timeout 5
   shop_edit "$1" "$2"
-  shop_apply_bad "$3"
+  shop_apply_bad "${@:3}"
   within 30 shop_serves h4 h2 h3
 }
 
 # The mistakes that tests/fleet/test_sites_mistakes.py leaves out, because only a host can find them.
 scenario_shop_mistakes() { # optional
   shop_start_load
-  shop_try_mistake shop s,/index.html,/health, 404
-  shop_try_mistake shop s/8000/8080/ 8080
-  shop_try_mistake shop s/python3/pyhton3/ 'Unable to locate package'
-  shop_try_mistake unit s/http.server/http.servr/ 'No module named'
-  shop_try_mistake nginx '/proxy_pass/s/;//' 'shop\.conf:[0-9]+'
+  shop_try_mistake shop s,/index.html,/health, 404 'shop/service.yaml:5: error'
+  shop_try_mistake shop s/8000/8080/ 8080 'shop/service.yaml:4: error'
+  shop_try_mistake shop s/python3/pyhton3/ 'Unable to locate package' 'shop/service.yaml:2: error'
+  shop_try_mistake unit s/http.server/http.servr/ 'No module named' 'shop/service.yaml:3: error'
+  shop_try_mistake nginx '/proxy_pass/s/;//' 'shop\.conf:[0-9]+' 'edge/service.yaml:[0-9]+: error'
   shop_check_no_outage
 }
 
@@ -30,6 +30,31 @@ scenario_shop_start_limit() { # optional
   shop_try_mistake unit s/http.server/http.servr/ shop
 
   shop_edit unit /StartLimit/d
+  shop_apply
+  shop_check_no_outage
+}
+
+# The announcer's unit follows the service's unit, port and health command. That command must survive systemd's quoting.
+scenario_shop_announcer() { # optional
+  shop_start_load
+  shop_edit unit s/8000/8005/
+  shop_run 'cd services/shop/files/etc/systemd/system; mv shop.service cart.service'
+  shop_write shop <<'END'
+restart: cart
+port: 8005
+health: |
+  text="it's 100% \"é\""
+  printf '%s\n' "${text}" '$HOME %n \t' >>"/run/health${ETCD_ANNOUNCE_KEY:+-announcer}"
+END
+  shop_apply
+  is $'it\'s 100% "é"\n$HOME %n \\t' host_run h2 head -n 2 /run/health-announcer
+  is inactive print_property h2 shop ActiveState
+  is /etc/systemd/system/cart.service.wants host_run h2 find /etc/systemd/system -type l -name '*shop*' -printf %h
+
+  host_reboot h2
+  within 60 host_run h4 grep "$(host_address h2):8005" /etc/nginx/conf.d/shop.conf
+
+  shop_run 'git revert --no-commit HEAD'
   shop_apply
   shop_check_no_outage
 }

@@ -305,7 +305,7 @@ mod tests {
             "{page}"
         );
         assert_eq!(page.matches(".SH NOTES").count(), 1, "{page}");
-        assert!(read("man1/etcdctl-get.1").contains("ETCDCTL_CA_FILE"));
+        assert!(read("man1/etcdctl-get.1").contains("ca\\-file"));
         assert!(read("man1/etcd.1").contains(".SH \"EXIT STATUS\""));
     }
 }

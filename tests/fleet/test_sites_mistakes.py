@@ -81,6 +81,15 @@ def test_the_example_has_no_mistake(site):
     site.ctl("plan", ".", status=NOT_EMPTY)
 
 
+def test_a_checkout_with_other_permissions_and_order_has_the_same_plan(site):
+    other = site.home / "other checkout"
+    for path in sorted(filter(Path.is_file, site.path.rglob("*")), reverse=True):
+        site.write(other / path.relative_to(site.path), path.read_bytes()).chmod(0o600)
+
+    plans = [site.ctl("plan", path, "--hooks", status=NOT_EMPTY) for path in (".", other)]
+    assert plans[0] == plans[1]
+
+
 @pytest.mark.parametrize("name", EDITS)
 def test_a_wrong_edit_is_refused(site, name):
     file, old, new, place = EDITS[name]

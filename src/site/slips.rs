@@ -17,6 +17,8 @@ struct Definitions<'a> {
     sources: &'a Sources,
     file: &'a str,
     mapping: &'a Node,
+    /// All mappings of the site.
+    mappings: &'a [(&'a str, Node)],
     /// The names that any template or setting of the site can reach.
     used: &'a BTreeSet<&'a str>,
 }
@@ -32,6 +34,7 @@ pub(super) fn check(
             sources,
             file,
             mapping,
+            mappings,
             used,
         };
         definitions.check(findings);
@@ -139,8 +142,14 @@ impl Definitions<'_> {
             return Some(String::from("write `name: value`"));
         }
 
-        // A name is deliberate if it stands beside the similar one, or also occurs elsewhere.
         let meant = self.used.iter().find(|meant| is_misspelling(name, meant))?;
+
+        // Leave an undefined name to the rendering, because the template may be the one that is misspelled.
+        if !self.has_fallback(meant) {
+            return None;
+        }
+
+        // A name is deliberate if it stands beside the similar one, or also occurs elsewhere.
         let is_built_in = is_reserved(meant) || *meant == "backends";
         if is_built_in || self.mapping.get(meant).is_some() || self.sources.count_mentions(name) > 1
         {
@@ -149,6 +158,19 @@ impl Definitions<'_> {
         Some(format!(
             "did you mean {meant}? If not, name {name} in a comment"
         ))
+    }
+
+    /// Returns whether templates can render without this mapping's value for `name`.
+    fn has_fallback(&self, name: &str) -> bool {
+        let is_defined = self
+            .mappings
+            .iter()
+            .any(|(_, mapping)| mapping.get(name).is_some());
+        let optional_uses = [" | default", "|default", " | d", "|d", " is defined"];
+        is_defined
+            || optional_uses
+                .iter()
+                .any(|ending| self.sources.count_mentions(&format!("{name}{ending}")) > 0)
     }
 
     fn is_site_file(&self) -> bool {

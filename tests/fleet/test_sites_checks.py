@@ -29,7 +29,7 @@ EDITS = {
         ("[h2, h3]", "h2"), ("[h2, h3]", "[h2, h2]"), ("[h2, h3]", "['h[2:3]']"), ("[h2, h3]", "[root@h2]"),
         ("[h2, h3]", "[h2; h3]"), ("hosts: [h4], ", ""), ("[shop]", "[shop.service]"), ("  edge:", "edge:"),
         ("  edge:", "  - edge:"), ("vars:", "variables:"), ("version: ", "version="), ("version: ", "version:"),
-        ("version", "verison"), ("1.3.0", ""), ("1.3.0", "0640"), ("1.3.0", "{{ release }}"), ("1.3.0", "“1.3.0”"),
+        ("1.3.0", ""), ("1.3.0", "0640"), ("1.3.0", "{{ release }}"), ("1.3.0", "“1.3.0”"),
         ("1.3.0", "1, version: 2"), ("services: [edge]", "vars: {services: [edge]}"),
     ],
     SHOP: [
@@ -47,6 +47,7 @@ EDITS = {
         ("absent: true", "directory: true, mode: '0644'"), ("absent: true", "directory: true, mode: u+rwx"),
     ],
     PAGE: [
+        ("version", "verison"),
         ("{{ version", "{ version"), ("version }}", "version }"), ("version", ".Version"), ("version", "$version"),
         ("version", "ansible_hostname"), ("version", "version + 1"), ("version", "groups.wbe"), ("version", "host.ip"),
         ("version", "lookup('file', 'a')"), ("version", "hostvars.h9.a"), ("shop", "{% include 'a.j2' %}"),

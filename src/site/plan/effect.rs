@@ -46,9 +46,15 @@ impl Comparer {
         for path in BTreeSet::from_iter(old_paths.keys().chain(new.paths.keys())) {
             let before = old_paths.get(path);
             let after = new.paths.get(path);
-            let Some(change) = self.compare_path(path, before, after) else {
+            let Some(mut change) = self.compare_path(path, before, after) else {
                 continue;
             };
+            if let Some(old) = old
+                && change.action == Action::Change
+                && is_announcer_path(path)
+            {
+                change.details.extend(compare_probes(old.hook, new.hook));
+            }
 
             // The host may have a new path already, and may have adopted a path that leaves.
             if before.is_some() && after.is_some() && change.unknown.is_none() {
@@ -57,7 +63,19 @@ impl Comparer {
             files.push(change);
         }
 
-        let possible = Vec::from_iter(files.iter().map(|file| file.path.clone()));
+        let mut possible = Vec::from_iter(files.iter().map(|file| file.path.clone()));
+        // The instances of another service can differ from the expected ones when the host renders them.
+        if old.is_some_and(|old| old.hook.backends() != new.hook.backends()) {
+            possible.extend(new.paths.keys().cloned());
+        }
+
+        let mut commands = list_stops(&files);
+        commands.extend(list_commands(
+            old.map(|old| old.hook),
+            new.hook,
+            &certain,
+            &possible,
+        ));
         Effect {
             action: if old.is_some() {
                 Action::Change
@@ -66,7 +84,7 @@ impl Comparer {
             },
             unknown: None,
             files,
-            commands: list_commands(old.map(|old| old.hook), new.hook, &certain, &possible),
+            commands,
         }
     }
 
@@ -143,11 +161,7 @@ pub(super) fn retire(hook: Option<&Hook>) -> Effect {
     effect
         .files
         .extend(paths.iter().map(|path| to_change(path, Action::Remove)));
-
-    let units = paths.iter().filter_map(|path| to_unit_name(path));
-    effect
-        .commands
-        .extend(units.map(|unit| to_command(CommandKind::Stop, unit, Some(IF_CREATED))));
+    effect.commands = list_stops(&effect.files);
 
     if let Some(unit) = find_unit(hook) {
         let check = find_text(hook.files.check.as_deref());
@@ -159,6 +173,42 @@ pub(super) fn retire(hook: Option<&Hook>) -> Effect {
             .push(to_command(CommandKind::Reload, unit, Some(IF_RUNNING)));
     }
     effect
+}
+
+/// Lists the stop of each unit whose file is removed.
+fn list_stops(files: &[FileChange]) -> Vec<PlannedCommand> {
+    let removed = files.iter().filter(|file| file.action == Action::Remove);
+    removed
+        .filter_map(|file| to_unit_name(&file.path))
+        .map(|unit| to_command(CommandKind::Stop, unit, Some(IF_CREATED)))
+        .collect()
+}
+
+/// Describes the edits of the settings that make up the health check.
+fn compare_probes(old: &Hook, new: &Hook) -> Vec<String> {
+    let settings: [(&str, &[&str]); 3] = [
+        ("unit", &["--unit"]),
+        ("port", &["--port"]),
+        ("health", &["--path", "--command"]),
+    ];
+
+    let mut edits = Vec::new();
+    for (name, flags) in settings {
+        let before = find_probe_value(old, flags).unwrap_or("none");
+        let after = find_probe_value(new, flags).unwrap_or("none");
+        if before != after {
+            edits.push(format!("{name} {before} -> {after}"));
+        }
+    }
+    edits
+}
+
+fn find_probe_value<'h>(hook: &'h Hook, flags: &[&str]) -> Option<&'h str> {
+    let words = hook.verify.as_deref()?;
+    let position = words
+        .iter()
+        .position(|word| flags.contains(&word.as_str()))?;
+    words.get(position + 1).map(String::as_str)
 }
 
 fn describe_new(path: &Path, new: &PathState) -> FileChange {

@@ -277,5 +277,27 @@ fn a_balancer_cannot_switch_to_a_service_that_needs_the_old_port() {
     assert!(error.ends_with("give store another port"), "{error}");
 
     fleet.write("services/store/service.yaml", "restart: store\nport: 81\n");
-    fleet.try_plan().expect("the ports differ");
+    let plan = fleet.try_plan().expect("the ports differ").0;
+
+    // Both lists have the same expected length, but the real one may differ.
+    assert_eq!(fleet.summarize()[0], "w3: reload?");
+    assert!(plan.waits[0].starts_with("edge waits for the first instance of store"));
+}
+
+#[test]
+fn a_removed_unit_is_stopped_and_an_edited_health_check_is_named() {
+    let mut fleet = Fleet::new();
+    let absent = "files: {/etc/systemd/system/old.service: {absent: true}}";
+    fleet.write(
+        SHOP,
+        &format!("restart: shop\nport: 81\nhealth: /up\nsecrets: [password]\n{absent}\n"),
+    );
+
+    let effect = fleet.plan().changes.remove(0).effect;
+    assert_eq!(
+        effect.files[0].details[1..],
+        ["port 80 -> 81", "health none -> /up"]
+    );
+    assert_eq!(effect.commands[0].kind.name(), "stop");
+    assert_eq!(effect.commands[0].text, "old");
 }

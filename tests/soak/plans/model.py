@@ -6,14 +6,21 @@ from dataclasses import dataclass, field
 from fixture.sites import UNIT, to_step
 
 HOSTS = ["w1", "w2", "w3"]
-# How each service takes a change. `cron` has only files.
-VERBS = {"web": "restart", "proxy": "reload", "cron": None}
+SERVICES = ["web", "proxy", "cron"]
+# A file that moves between the services.
+SHARED_FILE = "/srv/shared"
 
 
 @dataclass
 class Service:
     hosts: list
+    # How the service takes a change. Without a verb, it has only files.
+    verb: str | None
     release: int = 0
+    check: int = 0
+    health: int = 0
+    copy_mode: int = 0o644
+    has_shared_file: bool = False
     heading: int = 0
     comment: int = 0
     mode: int = 0o644
@@ -25,7 +32,18 @@ class Service:
 
 
 def make_site():
-    return {"web": Service(["w1", "w2"]), "proxy": Service(["w2", "w3"]), "cron": Service(["w1"])}
+    return {
+        "web": Service(["w1", "w2"], "restart", has_shared_file=True),
+        "proxy": Service(["w2", "w3"], "reload"),
+        "cron": Service(["w1"], None),
+    }
+
+
+def make_edit(site, name, edit, dice):
+    if edit is take_shared_file:
+        for service in site.values():
+            service.has_shared_file = False
+    edit(site[name], dice)
 
 
 def write_site(site, checkout):
@@ -49,14 +67,20 @@ def write_service(name, service, checkout):
     files = {"conf.j2": template, "password.j2": f"{{{{ {name}_password }}}}\n", **service.copies}
     settings = {
         "prepare": f"{to_step(name, 'prepare')}; : {service.release}",
-        "check": f"{to_step(name, 'check')}; test ! -e /srv/{name}/bad",
+        "check": f"{to_step(name, 'check')}; : {service.check}; test ! -e /srv/{name}/bad",
         "secrets": [f"{name}_password"],
     }
-    if VERBS[name]:
-        settings[VERBS[name]] = name
+    if service.verb:
+        settings[service.verb] = name
+    if service.health:
+        settings["health"] = f"test {service.health}"
 
     paths = {f"/srv/{name}/conf": {"mode": f"{service.mode:04o}"}}
     checkout.write_service(name, {f"/srv/{name}/{file}": data for file, data in files.items()}, files=paths, **settings)
+    for file in service.copies:
+        (checkout.path / f"services/{name}/files/srv/{name}/{file}").chmod(service.copy_mode)
+    if service.has_shared_file:
+        checkout.write(f"services/{name}/files{SHARED_FILE}", "shared\n")
     checkout.write(f"services/{name}/defaults.yml", {"line": f"value {{{{ {name}_value }}}}"})
 
 
@@ -70,8 +94,10 @@ def list_files(site, host):
         value = service.host_values.get(host, service.value)
         files[f"/srv/{name}/conf"] = (f"heading {service.heading}\n{host} value {value}\n".encode(), service.mode)
         files[f"/srv/{name}/password"] = (f"{service.password}\n".encode(), 0o600)
-        files |= {f"/srv/{name}/{file}": (content, 0o644) for file, content in service.copies.items()}
-        if VERBS[name]:
+        files |= {f"/srv/{name}/{file}": (content, service.copy_mode) for file, content in service.copies.items()}
+        if service.has_shared_file:
+            files[SHARED_FILE] = (b"shared\n", 0o644)
+        if service.verb:
             files[f"/etc/systemd/system/{name}.service"] = (UNIT.encode(), 0o644)
     return files
 
@@ -97,6 +123,26 @@ def edit_comment(service, _dice):
 
 def edit_prepare(service, _dice):
     service.release += 1
+
+
+def edit_check(service, _dice):
+    service.check += 1
+
+
+def edit_health(service, _dice):
+    service.health = (service.health + 1) % 3
+
+
+def switch_verb(service, _dice):
+    service.verb = {"restart": "reload", "reload": "restart"}.get(service.verb)
+
+
+def switch_executable(service, _dice):
+    service.copy_mode ^= 0o111
+
+
+def take_shared_file(service, _dice):
+    service.has_shared_file = True
 
 
 def edit_mode(service, _dice):
@@ -126,5 +172,6 @@ def fail_check(service, _dice):
 
 WEIGHTS = {
     edit_group_value: 2, edit_host_value: 2, edit_template: 1, edit_comment: 1, edit_prepare: 1, edit_mode: 1,
-    rotate_secret: 1, edit_copies: 2, move: 2, remove: 1, fail_check: 1,
+    rotate_secret: 1, edit_copies: 2, move: 2, remove: 1, fail_check: 2,
+    edit_check: 1, edit_health: 1, switch_verb: 1, switch_executable: 1, take_shared_file: 1,
 }

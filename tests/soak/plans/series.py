@@ -22,7 +22,7 @@ OUTAGE_ODDS = 10
 
 def read_files(host):
     files = read_tree(host.root, "srv/**/*")
-    for name in model.VERBS:
+    for name in model.SERVICES:
         files |= read_tree(host.root, f"etc/systemd/system/{name}.service")
     return files
 
@@ -71,8 +71,19 @@ class PlanSeries:
         has_passed = self.run_trial(model.make_site(), ["first apply"])
         while has_passed and not self.is_over():
             has_outage = self.dice.randrange(OUTAGE_ODDS) == 0
-            has_passed = self.run_outage() if has_outage else self.run_trial(*self.edit_site())
+            has_passed = self.run_outage() if has_outage else self.run_edits()
         return has_passed
+
+    def run_edits(self):
+        """Apply some edits. After a bad one, usually apply the others again without it."""
+        site, labels = self.edit_site()
+        has_passed = self.run_trial(site, labels)
+        if not has_passed or site is self.site or self.dice.randrange(4) == 0:
+            return has_passed
+
+        for service in site.values():
+            service.copies.pop("bad", None)
+        return self.run_trial(site, [*labels, "corrected"])
 
     def run_outage(self):
         """Change one service while a host is off. Both other hosts run it, so that no rule holds back their turns."""
@@ -93,7 +104,9 @@ class PlanSeries:
             site = copy.deepcopy(self.site)
             service = site[name]
             edit = next(self.edits) if absent in service.hosts else model.move
-            if edit is model.move:
+            # Taking the shared file would change a second service.
+            if edit in (model.move, model.take_shared_file):
+                edit = model.move
                 service.hosts = others if absent in service.hosts else model.HOSTS
             else:
                 edit(service, self.dice)
@@ -130,7 +143,7 @@ class PlanSeries:
         for _ in range(self.dice.randint(1, 3)):
             name = self.dice.choice(list(site))
             edit = next(self.edits) if site[name].hosts else model.move
-            edit(site[name], self.dice)
+            model.make_edit(site, name, edit, self.dice)
             labels.append(f"{edit.__name__} {name}")
             if edit is model.fail_check:
                 break
@@ -149,6 +162,9 @@ class PlanSeries:
         for name, host in self.list_live_hosts():
             if wrong := oracle.list_effects(model.list_files(self.site, name), read_files(host), []):
                 findings.append(Finding(Anomaly.FALSE_STATUS, f"{name} differs from the site: {list(wrong)}"))
+        for service, name in self.fleet.list_instances():
+            if name not in self.site[service].hosts and name != self.absent:
+                findings.append(Finding(Anomaly.FALSE_STATUS, f"{name} still announces {service}"))
         if self.fleet.attempt("plan", ".", secrets=model.write_site(self.site, self.fleet)).returncode != 0:
             findings.append(Finding(Anomaly.INEXACT_PLAN, "the second plan is not empty"))
         assert not any("s3cr3t" in output for output in self.fleet.transcript), "etcdctl has printed a secret"
@@ -183,7 +199,8 @@ class PlanSeries:
             steps = host.take_steps()
             errors = oracle.list_errors(plan, name, before[name], after, steps)
 
-            has_changed = after != before[name] or any(not step.endswith(" check") for step in steps)
+            effects = oracle.list_effects(before[name], after, steps)
+            has_changed = any(not effect.endswith(" check") and "etcd-announce@" not in effect for effect in effects)
             if verdicts.get(name) != ("changed" if has_changed else "unchanged"):
                 errors.append(f"apply calls the host {verdicts.get(name)}")
             findings += [Finding(Anomaly.INEXACT_PLAN, f"{name}: {error}") for error in errors]

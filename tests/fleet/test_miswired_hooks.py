@@ -54,6 +54,14 @@ def test_hooks_that_no_host_takes_are_written_but_fail_the_wait(programs, proces
     assert "warning: no host takes" in group.ctl("apply", both, "--wait")
 
 
+def test_a_command_line_that_is_taken_for_a_program_fails_with_that_cause(programs, processes):
+    group = HookGroup(programs, processes, "v2")
+    group.ctl("apply", group.commit(None))
+    hook = json.loads(group.to_hook()) | {"command": ["echo restart web"]}
+    group.change(json.dumps(hook), status=5)
+    assert "cannot be started: no such program" in processes.read_log("apply")
+
+
 def test_the_cause_of_a_failure_outlives_its_undone_hook(programs, processes):
     group = HookGroup(programs, processes, "v3")
     group.ctl("apply", group.commit(None))

@@ -61,7 +61,7 @@ const REMOVE_BY_NAME: Route = ("DELETE", "/v2/admin/machines/none", "", true);
 const REMOVE_OLD: Route = ("DELETE", "/remove/none", "", true);
 
 /// What monitoring and the members of 2.x clients read: nothing of the keys, so every caller may.
-const PUBLIC: [Route; 13] = [
+const PUBLIC: [Route; 14] = [
     ("GET", "/v2/cluster-version", "", false),
     ("GET", "/health", "", false),
     ("GET", "/metrics", "", false),

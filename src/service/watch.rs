@@ -25,6 +25,10 @@ pub(crate) struct WatchRequest {
     pub(crate) since: Option<u64>,
 }
 
+#[allow(
+    clippy::large_enum_variant,
+    reason = "it is only returned, and a box would cost each watch an allocation"
+)]
 pub(crate) enum WatchStart {
     /// A single-event watch found its event in the history.
     Found(Arc<Event>),

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::mode::Mode;
 use super::rollout::name_suspects;
 use super::session::{self, Session};
-use super::site::history::{add_public_values, format_site_diff};
+use super::site_history::{add_public_values, format_site_diff};
 use super::site_names::{
     abbreviate_commit, find_site, name_key, name_keys, name_rollout, split_commit,
 };

@@ -37,6 +37,7 @@ mod secret_write;
 mod security;
 mod session;
 mod site;
+mod site_history;
 mod site_names;
 mod terminal;
 mod v3;

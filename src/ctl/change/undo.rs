@@ -6,11 +6,11 @@ use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser};
 
 use super::ChangeFlags;
 use super::report::ChangeReport;
+use super::site_undo::refuse_retirement;
 use super::wait::{Awaited, ChangeWait, Verb};
 use crate::api::Api;
 use crate::ctl::rollout::{AwaitedHooks, WaitDeadline};
 use crate::ctl::session::{self, Session};
-use crate::ctl::site::undo::refuse_retirement;
 use crate::ctl::site_names::{find_site, name_keys_in_error};
 use crate::ctl::{Exit, GlobalOptions};
 use crate::fleet::history::{HistoryQuery, KeyDiff, UndoRequest};

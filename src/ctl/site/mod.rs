@@ -3,7 +3,6 @@
 //! - `locate` finds the site of a command, and `credentials` connects to its cluster.
 //! - `input` reads the site and its secrets, `comparison` plans against the cluster, and `print` formats the plan.
 //! - `consent` and `commit` guard an apply, and `results` reports it.
-//! - `history` and `undo` have the parts of those commands that concern a site.
 
 pub(super) mod apply;
 mod commit;
@@ -12,7 +11,6 @@ mod consent;
 mod credentials;
 mod diff;
 mod failure;
-pub(super) mod history;
 pub(super) mod init;
 mod input;
 mod locate;
@@ -24,7 +22,6 @@ pub(super) mod render;
 mod results;
 pub(super) mod select;
 pub(super) mod status;
-pub(super) mod undo;
 mod user_data;
 mod waits;
 

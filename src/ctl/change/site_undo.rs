@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::history::add_public_values;
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
+use crate::ctl::site_history::add_public_values;
 use crate::fleet::history::{ByteString, HistoryEntry};
 use crate::fleet::site::{Assignments, layout};
 use crate::review::join_names;
@@ -13,7 +13,7 @@ use crate::review::join_names;
 ///
 /// After a rebuild or a restore, an apply adds services to the cluster that hosts have run all
 /// along. Its undo would stop them, and the history cannot tell it from any other addition.
-pub(in crate::ctl) async fn refuse_retirement(
+pub(super) async fn refuse_retirement(
     session: &Session,
     site: &str,
     mut change: HistoryEntry,

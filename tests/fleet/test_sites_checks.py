@@ -38,7 +38,7 @@ EDITS = {
         ("shop", "Shop"), ("shop", "shop."),
         ("shop", ""), ("8000", "80:8000"), ("8000", "8000/tcp"), ("8000", "4001"), ("port", "ports"),
         ("port", "  port"), ("/index.html", "http://localhost:8000/"), ("/index.html", "{path: /}"),
-        ("port", "health_timeout: 5\nport"), ("port", "health-timeout: 5 minutes\nport"), ("port", "secrets: key\nport"),
+        ("port", "health_timeout: 5\nport"), ("port", "health-timeout: -1\nport"), ("port", "secrets: key\nport"),
         ("port", "secrets: [db-password]\nport"), ("port", "secrets: {key: a}\nport"), ("port", "vars: {a: 1}\nport"),
     ],
     EDGE: [
@@ -75,7 +75,7 @@ ADDITIONS = [
 ]
 
 MOVES = [
-    (PAGE, f"{FILES}/index.html.j2"), (PAGE, PAGE.replace(".j2", ".jinja")),
+    (PAGE, f"{FILES}/shop.env.j2"), (PAGE, PAGE.replace(".j2", ".jinja")),
     (UNIT, UNIT.replace("system/", "")), (UNIT, f"{UNITS}/shop"), (UNIT, f"{UNITS}/webshop.service"),
     (NGINX, NGINX.replace(".conf.j2", ".j2")), (NGINX, NGINX.replace("etc/", "")),
 ]

@@ -1,0 +1,106 @@
+"""A site's nginx follows its backends through edits, moves and crashes. Needs root."""
+
+import json
+import shutil
+
+from fixture.balanced import EDGE, BalancedSite, to_gate
+from fixture.fleet import request
+from fixture.processes import kill_tree, wait_for
+from fixture.sites import FAILED
+
+PLACES = {"shop": ["w1", "w2"], "edge": ["w3"]}
+
+
+def start_shop(programs, processes, size=1):
+    site = BalancedSite(programs, processes, ["w1", "w2", "w3"], size)
+    site.place(**PLACES)
+    site.write_shop(prepare=to_gate("shop"))
+    site.write_edge()
+    site.apply()
+    assert site.list_pages("w3") == {"one w1", "one w2"}
+    return site, *site.hosts.values()
+
+
+def test_a_balancer_follows_during_prepare_and_after_a_crash_in_a_failing_edit(programs, processes):
+    site, w1, _, w3 = start_shop(programs, processes)
+
+    with site.under_traffic("w3"):
+        w3.close_gate("prepare")
+        w3.close_gate("health")
+        health = f"{to_gate('health')}; false"
+        site.write_edge(EDGE + "# edited", prepare=to_gate("prepare"), health=health, **{"health-timeout": 5})
+        output = site.start_apply(status=FAILED)
+
+        w3.wait_at_gate("prepare")
+        w1.run("systemctl", "stop", "shop")
+        assert w3.list_backends() == ["w2"]
+        assert "# edited" not in w3.read("/srv/edge.conf")
+        w3.open_gate("prepare")
+
+        w3.wait_at_gate("health")
+        w3.crash_agent()
+        w1.run("systemctl", "start", "shop")
+        w3.open_gate("health")
+        assert "was undone" in output.result()
+
+    wait_for(lambda: site.list_pages("w3") == {"one w1", "one w2"}, "both instances get requests")
+    assert "# edited" not in w3.read("/srv/edge.conf")
+
+
+def test_a_move_beside_the_balancer_outlasts_the_leader_and_the_old_hosts_agent(programs, processes):
+    site, w1, _, w3 = start_shop(programs, processes, size=3)
+
+    def is_leader(member):
+        return json.loads(request(member.as_root(), "GET", "/v2/stats/self")[1])["state"] in ("leader", "StateLeader")
+
+    with site.under_traffic("w3"):
+        w3.close_gate("shop")
+        site.place("two", shop=["w2", "w3"], edge=["w3"])
+        output = site.start_apply()
+
+        w3.wait_at_gate("shop")
+        kill_tree(next(filter(is_leader, site.fleet.members)).process)
+        w1.crash_agent()
+        assert "shop" in w1.list_units()
+        w3.open_gate("shop")
+        output.result()
+
+    assert site.list_pages("w3") == {"two w2", "two w3"}
+    assert w1.list_units() == {}
+    assert w1.read("/srv/shop.conf") is None
+
+
+def test_a_balancer_keeps_an_instance_that_is_late_in_a_rebuilt_cluster(programs, processes):
+    site, w1, w2, w3 = start_shop(programs, processes)
+    before = [host.list_units()["shop"] for host in (w1, w2)]
+
+    with site.under_traffic("w3"):
+        kill_tree(site.member.process)
+        w2.run("systemctl", "stop", "etcd-announce@production.shop")
+        shutil.rmtree(site.member.data)
+        site.fleet.start_member(site.member).wait_until_served()
+        site.ctl("site", "login", "--name", "admin.production")
+        assert set(site.apply().values()) == {"unchanged"}
+
+        wait_for(lambda: "shop/w1" in site.member.ctl("ls", "--recursive", "/"), "w1 returns", interval=0.5)
+        assert [host.list_units()["shop"] for host in (w1, w2)] == before
+
+        # Only the instance that has not returned can take over.
+        w1.run("systemctl", "stop", "shop")
+        assert site.list_pages("w3") == {"one w2"}
+        assert w3.list_backends() == ["w2"]
+
+
+def test_a_renamed_service_keeps_running_behind_its_balancer(programs, processes):
+    site, w1, w2, _ = start_shop(programs, processes)
+    before = [host.list_units()["shop"] for host in (w1, w2)]
+
+    (site.path / "services/shop").rename(site.path / "services/store")
+    site.write_edge(EDGE.replace("'shop'", "'store'"))
+    site.place(store=["w1", "w2"], edge=["w3"])
+    with site.under_traffic("w3"):
+        site.apply()
+
+    assert [host.list_units()["shop"] for host in (w1, w2)] == before
+    assert set(w1.list_units()) == {"shop", "etcd-announce@production.store"}
+    assert site.list_pages("w3") == {"one w1", "one w2"}

@@ -457,9 +457,12 @@ impl Items {
         // Do not copy locks from the earlier report, because they may have been released since.
         earlier.locks.clear();
 
+        // A host has one source of hooks, although the key of that item varies.
+        let replaces = |new: &Item, old: &Item| {
+            new.name == old.name && (new.key == old.key || new.hooks_from.is_some())
+        };
         for (list, missing) in self.lists_mut().into_iter().zip(earlier.lists_mut()) {
-            missing
-                .retain(|old| !(list.iter()).any(|new| new.name == old.name && new.key == old.key));
+            missing.retain(|old| !list.iter().any(|new| replaces(new, old)));
             missing.iter_mut().for_each(Item::doubt);
             list.extend_from_slice(missing);
         }

@@ -247,6 +247,18 @@ fn only_a_retired_service_ends_without_a_warning() {
 }
 
 #[test]
+fn a_restarted_host_has_one_source_of_hooks() {
+    let to_items = |key: &str| Items {
+        hooks: vec![HookSource::default().into_item().with_key(key)],
+        ..Items::default()
+    };
+
+    let mut items = to_items("site live");
+    items.inherit(&mut to_items("/sites/live/hooks"));
+    assert_eq!(items, to_items("site live"));
+}
+
+#[test]
 fn a_silent_host_is_never_healthy() {
     let (mut table, start) = (Table::default(), Instant::now());
     let heartbeat = store(

@@ -173,6 +173,9 @@ pub(crate) struct Hold {
     /// Whether the missing keys hold hook definitions rather than template data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_of_hooks: bool,
+    /// Whether the hook is a site's service, which cannot run without its keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_of_site: bool,
     /// One of the missing keys, for the log. Omitted from the status file, which is world-readable.
     #[serde(skip)]
     pub(super) example: Option<String>,
@@ -421,6 +424,11 @@ impl Hold {
             missing,
             ..
         } = self;
+        if self.is_of_site {
+            return format!(
+                "the new cluster {cluster} lacks this service; apply the site, or restore a backup"
+            );
+        }
         if self.is_of_hooks {
             return format!(
                 "the new cluster {cluster} lacks hooks of this host; apply them again, or run etcdctl hook accept to remove them"

@@ -83,7 +83,9 @@ pub(crate) fn find_hold(plan: &StatePlan, tree: &Tree, files: Option<&[Rendered]
         return None;
     }
 
-    let hold = compare(Origin::load(plan).as_ref(), &record, tree)?;
+    let mut hold = compare(Origin::load(plan).as_ref(), &record, tree)?;
+    hold.is_of_site = plan.hook.site.is_some();
+
     // No pause is needed if the new files would change nothing on disk.
     let is_same = |file: &Rendered| file.is_in_place() || is_left_alone(plan, &record, file);
     let changes_nothing = files.is_some_and(|files| files.iter().all(is_same));

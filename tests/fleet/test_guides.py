@@ -88,7 +88,7 @@ def test_the_workflow_plans_and_applies(site):
     run(*git, "commit", "-m", "Begin")
 
     site.replace("site.yaml", "version: 1.3.0", "verison: 1.4.0")
-    assert "index.html.j2:1" in run_job(site, "plan", MISTAKE)
+    assert "site.yaml:4" in run_job(site, "plan", MISTAKE)
     site.replace("site.yaml", "verison", "version")
     assert "+shop 1.4.0 on h2" in run_job(site, "plan")
 
@@ -109,6 +109,7 @@ def apply_with_sops(site, accepted, password):
 
     assert re.findall(r">(\S+)", site.hosts["h2"].read("/etc/redis/users.acl")) == accepted
     assert site.hosts["h3"].read("/etc/shop.env") == f"DB_PASSWORD={password}\n"
+    assert (site.hosts["h3"].root / "etc/shop.env").stat().st_mode & 0o777 == 0o600
     return site.hosts["h2"].take_steps()
 
 

@@ -125,7 +125,8 @@ def test_a_wrong_path_is_refused(site, right, wrong):
 
 
 @pytest.mark.parametrize(
-    "text", ["token=1234", "token: 01234", "token: *1234", "token: -----BEGIN KEY-----\n  1234", "tokne: 1234", "token:"]
+    "text",
+    ["token=1234", "token: 01234", "token: *1234", "token: -----BEGIN KEY-----\n  1234", "tokne: 1234", "token:"],
 )
 def test_a_wrong_secret_is_refused_and_not_shown(site, text):
     site.replace(SHOP, "prepare", "secrets: [token]\nprepare")

@@ -19,6 +19,9 @@ from . import model, oracle
 # One in so many rounds has a host that is off.
 OUTAGE_ODDS = 10
 
+# Longer than the five minutes without progress after which `apply` gives up, and says what it has waited for.
+COMMAND_TIMEOUT = 420
+
 
 def read_files(host):
     files = read_tree(host.root, "srv/**/*")
@@ -65,6 +68,7 @@ class PlanSeries:
 
     def run_fleet(self, processes):
         self.fleet = SiteFleet(self.options.programs, processes)
+        self.fleet.timeout = COMMAND_TIMEOUT
         self.fleet.start_site(model.HOSTS)
         self.absent = None
 

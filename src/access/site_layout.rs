@@ -151,7 +151,8 @@ pub(crate) fn parse_service_prefix(key: &str) -> Option<(&str, &str)> {
 
 /// Returns the site whose [`apply_role`] is `role`.
 pub(crate) fn parse_apply_role(role: &str) -> Option<&str> {
-    role.strip_suffix(".apply").filter(|site| is_valid_name(site))
+    role.strip_suffix(".apply")
+        .filter(|site| is_valid_name(site))
 }
 
 /// Returns the site, the service and the host of an announcement's key.

@@ -225,6 +225,15 @@ impl Inventory {
         if let Some(node) = section.get("role")
             && let Some(role) = node.scalar()
         {
+            // Roles span the cluster, so a shared role would give one site's secrets to another's hosts.
+            let site = &self.header.name;
+            if !role.starts_with(&format!("{site}.")) {
+                let message = format!(
+                    "the role {role} must begin with the site's name, so that no other site shares its hosts; write {site}.{name}"
+                );
+                findings.error(&self.file, node.position.line, message);
+            }
+
             self.header.roles.insert(role.to_owned());
             targets.push((format!("@{role}"), node.position.line));
         }

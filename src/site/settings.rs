@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use crate::access::hosts::check_name;
-use crate::access::{GUEST, ROOT};
 use crate::fleet::site::layout::is_valid_name;
 use crate::template::quote::is_name;
 use crate::template::site::is_reserved;
@@ -87,7 +86,7 @@ pub(super) const GROUP: &[Setting] = &[
     scalar(
         "role",
         Kind::Role,
-        "The role of a join token, for hosts that boot later.",
+        "The role `SITE.NAME` of a join token, for hosts that boot later.",
     ),
     setting(
         "services",
@@ -181,7 +180,9 @@ impl Kind {
         match self {
             Self::Name => NAME_RULE,
             Self::Host => "one host name of letters, digits, -, _ and .",
-            Self::Role => "the name of a role for hosts (not root, guest, SITE.apply or SITE.plan)",
+            Self::Role => {
+                "the name of a role for hosts (SITE.NAME, but not SITE.apply, SITE.plan or SITE.host)"
+            }
             Self::Variable => "a variable's name of letters, digits and _ that is not built in",
             Self::Command => "a shell command (use | for several lines)",
             Self::Unit => "the name of one systemd unit, such as nginx",
@@ -254,8 +255,7 @@ fn is_literal_line(text: &str) -> bool {
 }
 
 fn is_host_role(text: &str) -> bool {
-    let is_reserved =
-        text == ROOT || text == GUEST || text.ends_with(".apply") || text.ends_with(".plan");
+    let is_reserved = matches!(text.split_once('.'), Some((_, "apply" | "plan" | "host")));
     is_name(text) && check_name(text).is_ok() && !is_reserved
 }
 

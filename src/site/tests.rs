@@ -160,7 +160,7 @@ fn edits_without_an_effect_change_no_key() {
 #[test]
 fn layers_and_groups_have_the_order_of_ansible() {
     let site = format!(
-        "{HEAD}  z: {{children: [a], services: [shop], vars: {{version: v2}}}}\n  a: {{hosts: [h3, h2], role: web, vars: {{version: v3}}}}\n  \
+        "{HEAD}  z: {{children: [a], services: [shop], vars: {{version: v2}}}}\n  a: {{hosts: [h3, h2], role: production.web, vars: {{version: v3}}}}\n  \
          b: {{hosts: [h2], vars: {{version: v1}}}}\n"
     );
     let compiled = compile_example(&[
@@ -184,7 +184,7 @@ fn layers_and_groups_have_the_order_of_ansible() {
         vars.groups
             .contains(&("z".into(), vec!["h3".into(), "h2".into()]))
     );
-    assert_eq!(vars.targets["@web"].group_names, ["a", "z"]);
+    assert_eq!(vars.targets["@production.web"].group_names, ["a", "z"]);
     assert!(!compiled.assignments.targets.contains_key("h1"));
 }
 
@@ -233,6 +233,9 @@ fn mistakes_in_groups_have_their_line() {
         ("web: {children: [all]}", "contains itself"),
         ("web: {children: [db]}", "unknown group"),
         ("web: {role: production.apply}", "a role for hosts"),
+        ("web: {role: production.host}", "a role for hosts"),
+        ("web: {role: root}", "write production.web"),
+        ("web: {role: production2.web}", "write production.web"),
         ("web: {vars: {version: 1.10}}", "in quotes"),
         ("all: {hosts: [h2]}", "takes only"),
     ] {

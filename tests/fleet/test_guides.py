@@ -137,7 +137,7 @@ def test_grants_a_job_a_colleague_and_a_role(site):
 
     follow(site, "fleet/role")
     assert "join-token" in (site.home / "pool.user-data").read_text()
-    [added] = site.add_workers(["p1"], role="pool")
+    [added] = site.add_workers(["p1"], role="production.pool")
     wait_for(lambda: added.read(PAGE) == "shop 1.3.0 on p1\n", "the new host has the service")
 
     follow(site, "fleet/colleague")

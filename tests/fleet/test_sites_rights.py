@@ -149,13 +149,19 @@ def test_a_failed_change_takes_back_the_rights_that_it_gave(site):
 
 
 def test_a_host_that_boots_later_gets_the_services_of_its_role(site):
-    site.write_groups(GROUPS | {"pool": {"role": "pool", "services": ["web"]}})
+    site.write_groups(GROUPS | {"pool": {"role": "production.pool", "services": ["web"]}})
     site.ctl("site", "login", "--name", "admin.production")
     site.apply()
 
-    [late] = site.add_workers(["late"], role="pool")
+    [late] = site.add_workers(["late"], role="production.pool")
     wait_for(lambda: late.read("/srv/web.env") == "A=s3cr3t-{{ web }}\n", "the new host has the file")
     assert read_key(site, "late", TOKEN)[0] in DENIED
+
+
+@pytest.mark.parametrize("role", ["pool", "production.pool", "production.host"])
+def test_staging_gets_no_token_of_a_role_that_production_could_have(fleet, role):
+    file = fleet.write_groups({"pool": {"role": role}}, "staging")
+    assert "staging.yaml:" in fleet.ctl("site", "user-data", "--site", file, "--role", role, status=MISTAKE)
 
 
 def test_a_reinstalled_worker_needs_consent(site):

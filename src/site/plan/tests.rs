@@ -133,7 +133,7 @@ impl Fleet {
 fn the_stored_form_of_assignments_never_changes() {
     let mut fleet = Fleet::new();
     fleet.host("m1").has_opted_in = true;
-    fleet.edit_site("[w1, w2]", "[w2, m1, w1], role: pool");
+    fleet.edit_site("[w1, w2]", "[w2, m1, w1], role: live.pool");
 
     let (_, wanted) = fleet.try_plan().expect("a valid site");
     fleet.stored.keys = wanted.keys.into_iter().collect();

@@ -164,6 +164,16 @@ def test_staging_gets_no_token_of_a_role_that_production_could_have(fleet, role)
     assert "staging.yaml:" in fleet.ctl("site", "user-data", "--site", file, "--role", role, status=MISTAKE)
 
 
+def test_a_new_site_does_not_delete_the_keys_of_another_program(site):
+    key = "/sites/berlin/inventory/rack"
+    site.ctl("set", key, "7")
+    file = site.write_groups({"idle": {"hosts": []}}, "berlin")
+    site.ctl("site", "login", "--site", file, "--secret-file", site.fleet.secret_file)
+
+    assert key in site.ctl("apply", file, status=MISTAKE)
+    assert site.ctl("get", key) == "7\n"
+
+
 def test_a_reinstalled_worker_needs_consent(site):
     kill_tree(site.hosts["w2"].process)
     site.daemons["w2"].stop()

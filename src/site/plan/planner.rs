@@ -13,7 +13,7 @@ use crate::api::Api;
 use crate::fleet::history::WantedKeys;
 use crate::fleet::site::{Assignments, layout};
 use crate::review::join_names;
-use crate::site::Diagnostic;
+use crate::site::{Diagnostic, Place};
 use crate::template::host::HostFacts;
 use crate::template::sandbox::Batch;
 
@@ -57,6 +57,7 @@ pub(crate) fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diag
     let new = SiteVersion::parse(&keys, &bound, input.status);
     let mut findings = compiled.warnings.clone();
     findings.extend(secrets::check(compiled, input.secrets));
+    findings.extend(find_foreign_keys(input, &keys));
     findings.extend(new.faults.iter().map(|fault| fault.locate(compiled)));
     if findings.iter().any(|finding| finding.is_error) {
         return Err(findings);
@@ -88,6 +89,26 @@ pub(crate) fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diag
     plan.notes.extend(describe_hosts(input, &stored, &bound));
     plan.hosts = old.hosts.keys().chain(new.hosts.keys()).cloned().collect();
     Ok((plan, to_wanted(input, keys, &bound)))
+}
+
+/// Returns an error if the first apply would delete keys, which may belong to another program.
+fn find_foreign_keys(input: &PlanInput<'_>, wanted: &Keys) -> Option<Diagnostic> {
+    let stored = &input.stored.keys;
+    let assignments = layout::assignments_key(&input.compiled.header.name);
+    if stored.contains_key(&assignments) {
+        return None;
+    }
+
+    let foreign = Vec::from_iter(stored.keys().filter(|key| !wanted.contains_key(*key)));
+    if foreign.is_empty() {
+        return None;
+    }
+
+    let message = format!(
+        "creating the site would delete {}; choose another `name`, or remove these keys first",
+        join_names(foreign.into_iter().map(String::as_str))
+    );
+    Some(input.compiled.locate(Place::Key(&assignments, 1), message))
 }
 
 fn compare_services(

@@ -1,11 +1,12 @@
 """Who can read and change what in two sites of one cluster. Needs root."""
 
+import os
 import shutil
 
 import pytest
 from fixture.fleet import request
 from fixture.processes import kill_tree, wait_for
-from fixture.sites import FAILED, MISTAKE, NOT_EMPTY, REFUSED, SiteFleet, read_tree
+from fixture.sites import FAILED, MISTAKE, NOT_EMPTY, REFUSED, SiteDirectory, SiteFleet, read_tree
 
 # Each secret contains this text.
 MARK = "s3cr3t"
@@ -172,6 +173,16 @@ def test_a_new_site_does_not_delete_the_keys_of_another_program(site):
 
     assert key in site.ctl("apply", file, status=MISTAKE)
     assert site.ctl("get", key) == "7\n"
+
+
+def test_the_site_file_of_another_user_in_a_shared_directory_is_ignored(programs, tmp_path):
+    shared = SiteDirectory(programs, tmp_path)
+    shared.ctl("init", ".")
+    shared.path.chmod(0o1777)
+    shared.ctl("site", "user-data", "h1")
+
+    os.chown(shared.path / "site.yaml", 65534, 65534)
+    assert "found no site.yaml" in shared.ctl("site", "user-data", "h1", status=MISTAKE)
 
 
 def test_a_reinstalled_worker_needs_consent(site):

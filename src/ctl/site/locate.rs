@@ -1,12 +1,17 @@
 //! Finds the site file that a command refers to.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
+use nix::unistd::geteuid;
 
 use crate::ctl::Exit;
 use crate::ctl::terminal::diff::to_safe_line;
 use crate::site::{Diagnostic, find_site_file};
+
+/// The mode bits of a directory such as `/tmp`: sticky, and writable by all.
+const SHARED_DIRECTORY: u32 = 0o1002;
 
 /// Returns the site file of `--site`, or else the one in or above the current directory.
 pub(super) fn find_site(matches: &ArgMatches) -> Result<Option<PathBuf>, Exit> {
@@ -18,8 +23,21 @@ pub(super) fn find_site(matches: &ArgMatches) -> Result<Option<PathBuf>, Exit> {
 
 pub(super) fn find_enclosing_site() -> Option<PathBuf> {
     let current = std::env::current_dir().unwrap_or_default();
-    let mut directories = current.ancestors();
-    directories.find_map(find_site_file)
+    let mut files = current.ancestors().filter_map(find_site_file);
+    files.find(|file| !is_from_stranger(file))
+}
+
+/// Returns whether another user has put `file` into a shared directory. Such a file must not choose
+/// the cluster that gets this user's commands and password.
+fn is_from_stranger(file: &Path) -> bool {
+    let is_shared = file
+        .with_file_name(".")
+        .metadata()
+        .is_ok_and(|directory| (directory.mode() & SHARED_DIRECTORY) == SHARED_DIRECTORY);
+    let is_own = file
+        .symlink_metadata()
+        .is_ok_and(|metadata| metadata.uid() == geteuid().as_raw());
+    is_shared && !is_own
 }
 
 pub(super) fn require_site(matches: &ArgMatches) -> Result<PathBuf, Exit> {

@@ -69,7 +69,7 @@ pub(crate) fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     let services = read_services(sources, &mut findings);
     findings.check()?;
 
-    let others = Inventory::read_others(sources);
+    let others = Inventory::read_others(sources, &mut findings);
     let variables = Variables::read(sources, &inventory, &others, &mut findings);
     check_names(&inventory, &others, &services, &mut findings);
     findings.check()?;
@@ -97,6 +97,7 @@ pub(crate) fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     unread::check(sources, &services, &mut findings);
     findings.check()?;
 
+    check_listed(&inventory, &others, &services, &mut findings);
     let mut compiled = Compiled::new(inventory);
     compiled.places.variables = locate_computed(&mappings);
     for service in resolved.values() {
@@ -128,20 +129,6 @@ fn check_names(
         }
     }
 
-    for (name, service) in services {
-        let mut groups = others
-            .iter()
-            .chain([inventory])
-            .flat_map(|site| site.groups.values());
-        if !groups.any(|group| group.services.contains_key(*name)) {
-            findings.warn(
-                &service.file,
-                1,
-                format!("no group runs {name}; add it to the `services` of a group"),
-            );
-        }
-    }
-
     // Refuse a copy that has kept its name, because applying it would replace the original site.
     let namesake = others
         .iter()
@@ -154,6 +141,25 @@ fn check_names(
             other.file, other.header.name
         );
         findings.error(&inventory.file, inventory.name_line, message);
+    }
+}
+
+/// Refuses a service that no site file lists. An apply would skip a new one, and retire one that was dropped by accident.
+fn check_listed(
+    inventory: &Inventory,
+    others: &[Inventory],
+    services: &BTreeMap<&str, Service<'_>>,
+    findings: &mut Findings,
+) {
+    for (name, service) in services {
+        let sites = others.iter().chain([inventory]);
+        let mut groups = sites.flat_map(|site| site.groups.values());
+        if !groups.any(|group| group.services.contains_key(*name)) {
+            let message = format!(
+                "no group has {name} in its `services`; add it to one, which may have `hosts: []`, or delete services/{name}"
+            );
+            findings.error(&service.file, 1, message);
+        }
     }
 }
 

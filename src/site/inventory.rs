@@ -106,15 +106,29 @@ impl Inventory {
         inventory
     }
 
-    /// Reads the other site files of the directory, and ignores their mistakes.
-    pub(super) fn read_others(sources: &Sources) -> Vec<Self> {
-        let is_candidate =
-            |file: &&String| !file.contains('/') && is_yaml(file) && **file != sources.site_file;
-        let files = sources.files.keys().filter(is_candidate);
-        files
-            .map(|file| Self::read(sources, file, &mut Findings::default()))
-            .filter(|other| !other.header.members.is_empty())
-            .collect()
+    /// Reads the other site files of the directory. Their mistakes are only warnings, which explain why
+    /// a host or a service of theirs may count as unknown.
+    pub(super) fn read_others(sources: &Sources, findings: &mut Findings) -> Vec<Self> {
+        let mut others = Vec::new();
+        for (file, source) in &sources.files {
+            if file.contains('/') || !is_yaml(file) || *file == sources.site_file {
+                continue;
+            }
+            let mut mistakes = Findings::default();
+            let other = Self::read(sources, file, &mut mistakes);
+
+            let text = String::from_utf8_lossy(&source.bytes);
+            let has_line = |start: &str| text.lines().any(|line| line.starts_with(start));
+            if has_line("members:") && has_line("groups:") {
+                for mistake in mistakes.to_sorted() {
+                    findings.warn(file, mistake.line, mistake.message);
+                }
+            }
+            if !other.header.members.is_empty() {
+                others.push(other);
+            }
+        }
+        others
     }
 
     /// Returns the targets that run a service.

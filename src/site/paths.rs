@@ -21,6 +21,8 @@ pub(super) struct ManagedPath<'s> {
     pub(super) file: String,
     pub(super) line: usize,
     pub(super) content: Content<'s>,
+    /// Whether the setting `files` names the path.
+    pub(super) has_entry: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -136,6 +138,7 @@ fn read_files<'s>(sources: &'s Sources, directory: &str, findings: &mut Findings
                 file,
                 line: 1,
                 content,
+                has_entry: false,
             },
         );
     }
@@ -170,6 +173,13 @@ fn check_text(file: &str, text: &str, is_template: bool, findings: &mut Findings
     if is_read_by_system && !is_template && text.contains("\r\n") {
         findings.warn(file, 1, "the file is copied with its CRLF line ends, which most programs misread; save it with LF");
     }
+    if is_read_by_system && !is_template && text.contains('\r') && !text.contains('\n') {
+        findings.warn(
+            file,
+            1,
+            "the file has CR line ends, which most programs read as one line; save it with LF",
+        );
+    }
 }
 
 /// Checks an entry of the setting `files`, and adds its path unless `files/` provides it.
@@ -188,8 +198,11 @@ fn add_declared(
     ];
     kinds.retain(|(name, _)| has(name));
 
-    let message = match (kinds.as_slice(), paths.get(dest)) {
-        ([], Some(_)) => return,
+    let message = match (kinds.as_slice(), paths.get_mut(dest)) {
+        ([], Some(path)) => {
+            path.has_entry = true;
+            return;
+        }
         ([], None) => {
             let remedy = suggestion(
                 dest.trim_end_matches(".j2"),
@@ -211,6 +224,7 @@ fn add_declared(
                 file: file.to_owned(),
                 line,
                 content: *content,
+                has_entry: true,
             };
             paths.insert(dest.to_owned(), path);
             return;

@@ -92,18 +92,8 @@ impl Definitions<'_> {
             findings.error(self.file, line, "typographic quotes become part of the value; use plain quotes, in their place or around them");
         }
 
-        if self.is_site_file() && value.value == Value::Null {
-            let text = self
-                .sources
-                .read_text(self.file, findings)
-                .unwrap_or_default();
-            let written = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
-            if !written.to_lowercase().contains("null") && !written.contains(['~', '*']) {
-                let message = format!(
-                    "{name} has no value; write one, or \"\" or null, and put a value that begins with # in quotes"
-                );
-                findings.error(self.file, line, message);
-            }
+        if value.value == Value::Null && !self.is_defaults() {
+            self.check_empty(name, line, findings);
         }
 
         if let Some((last_key, last)) = self
@@ -116,6 +106,27 @@ impl Definitions<'_> {
         {
             let message = format!("{name} has another value in line {line}; keep only one");
             findings.error(self.file, last_key.position.line, message);
+        }
+    }
+
+    /// Reports a null that is not written out. In variable files, that is also a usual way to turn something off.
+    fn check_empty(&self, name: &str, line: usize, findings: &mut Findings) {
+        let text = self
+            .sources
+            .read_text(self.file, findings)
+            .unwrap_or_default();
+        let written = text.lines().nth(line.saturating_sub(1)).unwrap_or_default();
+        if written.to_lowercase().contains("null") || written.contains(['~', '*']) {
+            return;
+        }
+
+        let message = format!(
+            "{name} has no value; write one, or \"\" or null, and put a value that begins with # in quotes"
+        );
+        if self.is_site_file() {
+            findings.error(self.file, line, message);
+        } else {
+            findings.warn(self.file, line, message);
         }
     }
 

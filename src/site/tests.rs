@@ -16,6 +16,12 @@ const UPSTREAM: &str = "services/edge/files/etc/nginx/conf.d/shop.conf.j2";
 /// The first three lines of a site file.
 const HEAD: &str = "name: production\nmembers: {h1: 10.0.0.1}\ngroups:\n";
 
+/// A second site file, with which the first need not list the example's services.
+const SPARE: (&str, &str) = (
+    "spare.yaml",
+    "name: spare\nmembers: {h1: 10.0.0.1}\ngroups: {all: {services: [shop, edge]}}",
+);
+
 fn edit_example(edits: &[(&str, &str)]) -> Sources {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("cloud-config/shop/site.yaml");
     let mut sources = load(&path).expect("the example loads");
@@ -94,6 +100,7 @@ fn templates_get_the_order_of_the_site_file_and_the_banner_of_ansible() {
         format!("{HEAD}  web: {{hosts: [h3, h2], services: [shop]}}\n  db: {{hosts: [h1, h3]}}");
     let compiled = compile_example(&[
         ("site.yaml", &site),
+        SPARE,
         (
             "ansible.cfg",
             "[defaults]\nansible_managed = From {{{{ role_name }}}}",
@@ -130,6 +137,7 @@ fn hosts_can_parse_each_kind_of_service() {
         let site = format!("{HEAD}  web: {{hosts: [h1], services: [plain]}}");
         let compiled = compile_example(&[
             ("site.yaml", &site),
+            SPARE,
             ("services/plain/service.yaml", settings),
         ]);
 
@@ -165,8 +173,9 @@ fn layers_and_groups_have_the_order_of_ansible() {
     );
     let compiled = compile_example(&[
         ("site.yaml", &site),
+        SPARE,
         (PAGE, "{{ version }} {{ groups.z }} {{ group_names }}"),
-        ("group_vars/all", "version: v4"),
+        ("group_vars/b", "version: v4"),
         ("group_vars/a/1.yml", "version: replaced"),
         ("group_vars/a/2.json", r#"{"version": "v5"}"#),
         ("host_vars/h2.yaml", "version: v6"),

@@ -1,6 +1,6 @@
 //! Refuses files that a host would get, but that nothing there would read.
 //!
-//! A file is exempt if any source names its path, so an entry in the setting `files` always keeps it.
+//! An entry in the setting `files` always keeps a file. Below a directory, so does any mention of its path.
 
 use std::collections::BTreeMap;
 
@@ -41,8 +41,12 @@ pub(super) fn check(
             Some(name) => check_unit(name, text, sources, services),
             None => check_place(dest, text, sources),
         };
+
+        // The mention of a path such as /index.html is more likely part of a URL.
+        let is_at_root = dest.rfind('/') == Some(0);
         if let Some(reason) = reason
-            && sources.count_mentions(dest) == 0
+            && !path.has_entry
+            && (is_at_root || sources.count_mentions(dest) == 0)
         {
             let message = format!(
                 "{reason}; to keep the file as it is, add `{dest}: {{}}` to `files` in service.yaml"

@@ -265,13 +265,13 @@ fn read_inline(
             continue;
         };
         check_names(file, node, findings);
-        warn_of_overridden(file, key.scalar()?, node, group_files, findings);
         if let Some(priority) = node.get("ansible_group_priority") {
             let message = "ansible_group_priority is not supported; make the stronger group a child of the other";
             findings.error(file, priority.position.line, message);
         }
 
         if let Some(layer) = typed.get("vars").cloned().and_then(to_layer) {
+            check_overridden(file, key.scalar()?, node, &layer, group_files, findings);
             layers.insert(key.scalar()?.to_owned(), layer);
         } else {
             findings.error(
@@ -284,26 +284,35 @@ fn read_inline(
     Some(layers)
 }
 
-/// Warns of each variable in a group's `vars` that `group_vars` replaces for the whole group.
-fn warn_of_overridden(
+/// Reports each variable in a group's `vars` that `group_vars` replaces for the whole group.
+fn check_overridden(
     file: &str,
     group: &str,
     vars: &Node,
+    layer: &Layer,
     group_files: &BTreeMap<String, Layer>,
     findings: &mut Findings,
 ) {
     for (key, _) in vars.pairs() {
         let name = key.scalar().unwrap_or_default();
-        let sets_name = |owner: &&str| {
-            group_files
-                .get(*owner)
-                .is_some_and(|layer| layer.contains_key(name))
+        let winner = [group, ALL]
+            .into_iter()
+            .find_map(|owner| Some((owner, group_files.get(owner)?.get(name)?)));
+        let Some((owner, value)) = winner else {
+            continue;
         };
-        if let Some(owner) = [group, ALL].into_iter().find(sets_name) {
-            let message = format!(
-                "this {name} has no effect, because group_vars/{owner} replaces it; keep only one"
+
+        // Refuse a group's exception that loses to the value for all hosts, because nobody intends that.
+        let cause = format!("this {name} has no effect, because group_vars/{owner} replaces it");
+        let line = key.position.line;
+        if owner != group && layer.get(name) != Some(value) {
+            findings.error(
+                file,
+                line,
+                format!("{cause}; remove it, or move it to group_vars/{group}.yml"),
             );
-            findings.warn(file, key.position.line, message);
+        } else {
+            findings.warn(file, line, format!("{cause}; keep only one"));
         }
     }
 }

@@ -18,6 +18,7 @@ UNIT = f"{UNITS}/shop.service"
 NGINX = "services/edge/files/etc/nginx/conf.d/shop.conf.j2"
 VARS = "host_vars/h2.yml"
 
+STAGING = "name: staging\nmembers: {h1: 10.0.0.1}\ngroups: {db: {hosts: [s1], services: [db]}}"
 TIMER = "[Timer]\nOnCalendar=daily\n[Install]\nWantedBy=timers.target\n"
 
 # For each file: a text and its replacement. The error must be in the first line of that text.
@@ -72,10 +73,12 @@ ADDITIONS = [
     ("services/shop/defaults/main.yml", "a: 1"), (f"{FILES}/srv/a", "{% if version %}a{% endif %}"),
     (f"{FILES}/srv/a", "{{ host.address }}"), (f"{FILES}/etc/cron.d/a.cron", "@daily root a\n"),
     (f"{FILES}/etc/cron.d/a", "@daily root a"), (f"{UNITS}/shop.d/a.conf", "[Service]"),
+    ("services/db/service.yaml", "restart: db"), (f"{FILES}/etc/a.json", '{"url": "http://a",\n}'),
+    (f"{FILES}/etc/a.json.j2", '{"version": {{ version }} }'),
 ]
 
 MOVES = [
-    (PAGE, f"{FILES}/shop.env.j2"), (PAGE, PAGE.replace(".j2", ".jinja")),
+    (PAGE, f"{FILES}/shop.env.j2"), (PAGE, f"{FILES}/index.html.j2"), (PAGE, PAGE.replace(".j2", ".jinja")),
     (UNIT, UNIT.replace("system/", "")), (UNIT, f"{UNITS}/shop"), (UNIT, f"{UNITS}/webshop.service"),
     (NGINX, NGINX.replace(".conf.j2", ".j2")), (NGINX, NGINX.replace("etc/", "")),
 ]
@@ -89,6 +92,10 @@ VALID = [
     {f"{UNITS}/backup.timer": TIMER, UNIT: "[Unit]\nWants=backup.timer"},
     {f"{FILES}/marker": "", SHOP: "files: {/marker: {}}"},
     {f"{UNITS}/db.service.d/a.conf.j2": "{{ key }}", SHOP: "secrets: [key]"},
+    {"services/db/service.yaml": "", SITE: "  spare: {hosts: [], services: [db]}"},
+    {"services/db/service.yaml": "", "staging.yaml": STAGING},
+    {"group_vars/all.yml": "version: 2", "group_vars/web.yml": "version: 3"},
+    {f"{FILES}/etc/a.json": "// JSON5\n{a: 1,}", f"{FILES}/etc/b.json": "{}\n{}\n", f"{FILES}/srv/c.json": "{"},
 ]
 
 
@@ -134,6 +141,20 @@ def test_a_wrong_secret_is_refused_and_not_shown(site, text):
 
     file = SHOP if text in {"tokne: 1234", "token:"} else "secrets"
     assert "1234" not in check_refused(site, file, 1, "--secrets", "secrets")
+
+
+def test_a_value_of_a_group_must_not_lose_to_that_for_all_hosts(site):
+    site.write("group_vars/all.yml", "version: 1.0.0")
+    assert "move it to group_vars/web.yml" in check_refused(site, SITE, 4)
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "line"),
+    [(VARS, "version:", 1), (f"{FILES}/etc/a", "a\rb\r", 1), ("staging.yaml", STAGING.replace("[s1]", "[s1}"), 3)],
+)
+def test_a_doubtful_file_gets_a_warning(site, file, text, line):
+    site.write(file, text)
+    assert f"{file}:{line}: warning" in site.ctl("render", ".")
 
 
 @pytest.mark.parametrize("additions", VALID)

@@ -63,7 +63,7 @@ def test_the_file_of_a_package_is_replaced_only_until_someone_edits_it(site):
     assert "-by hand" in site.ctl("site", "diff", "w2")
 
     # The file outlasts a retirement, and is no obstacle when the service returns.
-    site.place(other=["w2"])
+    site.place(web=[], other=["w2"])
     site.apply()
     site.place(web=["w1"], other=["w2"])
     site.write("services/web/files/srv/web.conf", "newer\n")

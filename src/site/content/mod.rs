@@ -110,7 +110,7 @@ fn check_interpreter<'a>(file: &'a HostFile<'a>) -> Option<Problem<'a>> {
     Some(file.error(1, "Linux cannot run a script with CRLF line ends or a byte order mark; save it with LF and without the mark"))
 }
 
-/// Warns of invalid JSON. That is no error, because some programs accept comments and other extensions.
+/// Refuses invalid JSON below /etc. Elsewhere, and with signs of a dialect, it only gets a warning.
 fn check_json<'a>(file: &'a HostFile<'a>) -> Option<Problem<'a>> {
     if !file.dest.ends_with(".json") || file.text.contains(PLACEHOLDER) {
         return None;
@@ -121,5 +121,20 @@ fn check_json<'a>(file: &'a HostFile<'a>) -> Option<Problem<'a>> {
         "{} is not valid JSON: {error}; check its commas, and print values with `to_json`",
         file.dest
     );
-    Some(file.error(error.line(), message).into_warning())
+    let problem = file.error(error.line(), message);
+    if file.dest.starts_with("/etc/") && !may_be_json_dialect(file.text) {
+        return Some(problem);
+    }
+    Some(problem.into_warning())
+}
+
+/// Returns whether a text has comments or another program's placeholders, or is a sequence of JSON values.
+fn may_be_json_dialect(text: &str) -> bool {
+    let has_extension = text.split_whitespace().any(|word| {
+        ["//", "/*", "#", "$", "{{"]
+            .iter()
+            .any(|start| word.starts_with(*start))
+    });
+    let mut values = serde_json::Deserializer::from_str(text).into_iter::<serde_json::Value>();
+    has_extension || values.all(|value| value.is_ok())
 }

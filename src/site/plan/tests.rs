@@ -266,7 +266,10 @@ fn two_services_cannot_swap_a_port() {
 #[test]
 fn a_balancer_cannot_switch_to_a_service_that_needs_the_old_port() {
     let mut fleet = Fleet::new();
-    fleet.edit_site("[shop]", "[store]");
+    fleet.edit_site(
+        "web: {hosts: [w1, w2], services: [shop]",
+        "old: {hosts: [], services: [shop]}\n  web: {hosts: [w1, w2], services: [store]",
+    );
     fleet.write(
         "services/edge/files/etc/list.j2",
         "{{ backends('store') | length }}\n",

@@ -3,6 +3,8 @@
 /// The length from which one edit rarely gives another word.
 const LETTERS_MIN: usize = 5;
 
+const ABBREVIATION_LETTERS_MAX: usize = 3;
+
 /// Returns whether `written` differs from `meant` only in case and separators, or also in one letter.
 pub(super) fn is_misspelling(written: &str, meant: &str) -> bool {
     if written == meant || written.len().abs_diff(meant.len()) > 2 {
@@ -18,8 +20,26 @@ pub(super) fn is_misspelling(written: &str, meant: &str) -> bool {
         return false;
     }
 
+    let mut words = written.split('_').zip(meant.split('_'));
+    if words.any(|(left, right)| is_other_abbreviation(left, right)) {
+        return false;
+    }
+
     let [written, meant] = [written, meant].map(|name| name.to_lowercase().replace(['-', '_'], ""));
     written == meant || (meant.len() >= LETTERS_MIN && strsim::osa_distance(&written, &meant) == 1)
+}
+
+/// Returns whether two words differ as `ssh` and `ssl` do, or `http` and `https`.
+fn is_other_abbreviation(left: &str, right: &str) -> bool {
+    let is_short = left.len().max(right.len()) <= ABBREVIATION_LETTERS_MAX;
+    let has_other_letter = strsim::levenshtein(&left.to_lowercase(), &right.to_lowercase()) == 1;
+    let is_protocol = |word: &str| {
+        matches!(
+            word.trim_end_matches('s'),
+            "amqp" | "ftp" | "http" | "imap" | "ldap" | "smtp"
+        )
+    };
+    has_other_letter && (is_short || (is_protocol(left) && is_protocol(right)))
 }
 
 /// Counts the occurrences of `name` in `text` that are not part of a longer name.

@@ -87,6 +87,7 @@ MOVES = [
 VALID = [
     {VARS: "version2: 1\nunused: 1.10\ngroup: shop\nbackend: a"},
     {VARS: "# versions is for the playbook.\nversions: [1]"},
+    {VARS: "https_port: 1\napi_port: 2", PAGE: "{{ http_port | default(80) }} {{ app_port | default(81) }}"},
     {SHOP: "check: version=1; test $version -a $HOME"},
     {PAGE: "${a:-${version}} {a: { version }}", f"{FILES}/srv/alert.tmpl": "{{ .Labels }} {% if user %}"},
     {f"{UNITS}/backup.timer": TIMER, UNIT: "[Unit]\nWants=backup.timer"},

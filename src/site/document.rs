@@ -211,7 +211,11 @@ fn describe_unknown(key: &Node, table: &[Setting]) -> String {
 
     let known: Vec<&str> = table.iter().map(|setting| setting.name).collect();
     let written = key.scalar().unwrap_or_default().to_ascii_lowercase();
-    let mut remedy = suggestion(&written, known.iter().copied());
+    let counterpart = find_counterpart(&written).filter(|(name, _)| known.contains(name));
+    let mut remedy = match counterpart {
+        Some((name, value)) => format!("; write `{name}: {value}`"),
+        None => suggestion(&written, known.iter().copied()),
+    };
     if remedy.is_empty() {
         remedy = format!(
             "; at this indentation, expected one of {}",
@@ -219,4 +223,16 @@ fn describe_unknown(key: &Node, table: &[Setting]) -> String {
         );
     }
     format!("unknown setting {}{remedy}", describe(key))
+}
+
+/// Returns the setting that does the job of one of Ansible's keywords, and the form of its value.
+fn find_counterpart(keyword: &str) -> Option<(&'static str, &'static str)> {
+    match keyword {
+        "roles" => Some(("services", "[NAME]")),
+        "notify" | "handlers" => Some(("restart", "UNIT")),
+        "tasks" | "apt" | "package" | "packages" => Some(("prepare", "COMMAND")),
+        "validate" => Some(("check", "COMMAND")),
+        "group" => Some(("owner", "USER:GROUP")),
+        _ => None,
+    }
 }

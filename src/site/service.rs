@@ -7,6 +7,7 @@ use super::document::{Document, Names, read_names, read_pairs};
 use super::paths::{Content, Paths, read_paths};
 use super::settings::{Kind, NAME_RULE, PATH, SERVICE, Setting, Shape};
 use super::sources::{Sources, is_ignored};
+use super::spelling::count_mentions;
 use super::variables::read_file;
 use crate::fleet::site::layout::is_valid_name;
 use crate::template::site::Layer;
@@ -111,6 +112,7 @@ impl<'s> Service<'s> {
         service.check_combinations(findings);
         service.check_unit_name(findings);
         service.check_prepare(findings);
+        service.check_placeholder(findings);
         Some(service)
     }
 
@@ -188,6 +190,25 @@ impl<'s> Service<'s> {
                 "the service's unit file is {meant}.service; write {meant}, or {written}.service if you mean another unit"
             );
             self.refuse(field.name, message, findings);
+        }
+    }
+
+    /// Refuses the `%s` of Ansible's `validate`, unless the command has a program that takes a format.
+    fn check_placeholder(&self, findings: &mut Findings) {
+        let Some(field) = self.get("check") else {
+            return;
+        };
+        let has_placeholder = field
+            .text
+            .split_whitespace()
+            .any(|word| word == "%s" || word.ends_with("=%s"));
+        let takes_format = ["printf", "-printf", "stat", "date", "git"]
+            .iter()
+            .any(|program| count_mentions(&field.text, program) > 0);
+
+        if has_placeholder && !takes_format {
+            let message = "`check` runs with the new files in place, and nothing replaces %s; write the file's path, or '%s' for that text";
+            self.refuse("check", message, findings);
         }
     }
 

@@ -234,6 +234,7 @@ fn a_secret_must_be_listed_and_makes_its_file_private() {
 #[test]
 fn mistakes_in_groups_have_their_line() {
     for (group, part) in [
+        ("web: {roles: [shop]}", "`services: [NAME]`"),
         ("web: {hosts: h2}", "expected a list"),
         ("web: {hosts: [h2 h3]}", "one host name"),
         ("web: {hosts: [h2], services: [shpo]}", "did you mean shop?"),

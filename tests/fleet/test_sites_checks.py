@@ -44,6 +44,7 @@ EDITS = {
     ],
     EDGE: [
         ("nginx -t", "yes"), ("nginx -t", "[nginx, -t]"), ("reload", "restart"), ("/etc", "etc"),
+        ("nginx -t", "nginx -t -c %s"), ("nginx -t", "validate --config=%s"),
         ("absent: true", "state: absent"), ("{absent: true}", "absent"), ("absent: true", "link: default"),
         ("absent: true", "directory: true, mode: '0644'"), ("absent: true", "directory: true, mode: u+rwx"),
     ],
@@ -88,6 +89,7 @@ VALID = [
     {VARS: "version2: 1\nunused: 1.10\ngroup: shop\nbackend: a"},
     {VARS: "# versions is for the playbook.\nversions: [1]"},
     {VARS: "https_port: 1\napi_port: 2", PAGE: "{{ http_port | default(80) }} {{ app_port | default(81) }}"},
+    {SHOP: "check: stat -c %s /srv/shop/index.html"},
     {SHOP: "check: version=1; test $version -a $HOME"},
     {PAGE: "${a:-${version}} {a: { version }}", f"{FILES}/srv/alert.tmpl": "{{ .Labels }} {% if user %}"},
     {f"{UNITS}/backup.timer": TIMER, UNIT: "[Unit]\nWants=backup.timer"},

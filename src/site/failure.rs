@@ -6,6 +6,7 @@ use super::content::strip_unit_directory;
 use super::diagnostic::{Diagnostic, find_line};
 use super::paths::Content;
 use super::service::Service;
+use super::spelling::count_mentions;
 
 /// A host's report of a failed change.
 pub(crate) struct HostFailure<'a> {
@@ -32,8 +33,8 @@ pub(super) struct Origins {
 struct PathOrigin {
     file: String,
     line: usize,
-    /// The number of leading lines that have the same numbers on a host.
-    stable_lines: usize,
+    /// The source, if the path has a template. Its lines may have other numbers on a host.
+    template: Option<String>,
     /// The line of `ExecStart`, if the path is a unit file or a drop-in.
     command_line: Option<usize>,
 }
@@ -45,15 +46,15 @@ impl Origins {
             let mut origin = PathOrigin {
                 file: path.file.clone(),
                 line: path.line,
-                stable_lines: 0,
+                template: None,
                 command_line: None,
             };
-            if let Content::File { source, .. } = path.content {
+            if let Content::File {
+                source, template, ..
+            } = path.content
+            {
                 let text = str::from_utf8(&source.bytes).unwrap_or_default();
-                origin.stable_lines = text
-                    .lines()
-                    .take_while(|line| !line.contains("{%") && !line.contains("{#"))
-                    .count();
+                origin.template = template.map(str::to_owned);
                 if strip_unit_directory(dest).is_some() && text.contains("ExecStart=") {
                     origin.command_line = Some(find_line(text, "ExecStart="));
                 }
@@ -141,13 +142,34 @@ impl PathOrigin {
         let mut message = format!("the failure names {dest}");
         if let Some(number) = digits.and_then(|digits| digits.parse::<usize>().ok()) {
             message += &format!(":{number}");
-            if number <= self.stable_lines {
-                line = number;
+            let place = format!("{dest}:{number}");
+            let complaint = details.lines().find(|text| text.contains(&place));
+            if let Some(found) = self.find_source_line(number, complaint.unwrap_or_default()) {
+                line = found;
             } else {
                 message += "; see that line with etcdctl render";
             }
         }
         Some(Diagnostic::error(&self.file, line, message))
+    }
+
+    /// Returns the line of the source that has given line `number` on the host.
+    fn find_source_line(&self, number: usize, complaint: &str) -> Option<usize> {
+        let Some(template) = &self.template else {
+            return Some(number);
+        };
+        let keeps_numbers = |line: &&str| !line.contains("{%") && !line.contains("{#");
+        if number <= template.lines().take_while(keeps_numbers).count() {
+            return Some(number);
+        }
+
+        // After a loop or a condition, use a word that the complaint quotes and that only one line has.
+        let mut quoted = complaint.split(['"', '\'']).skip(1).step_by(2);
+        let word = quoted.find(|word| word.len() > 1 && count_mentions(template, word) == 1)?;
+        let index = template
+            .lines()
+            .position(|line| count_mentions(line, word) > 0)?;
+        Some(index + 1)
     }
 }
 

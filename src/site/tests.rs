@@ -4,7 +4,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::{Compiled, SourceFile, Sources, compile, load};
+use super::{Compiled, HostFailure, SourceFile, Sources, compile, load};
 use crate::agent::hook::{Api, parse_key_hook};
 use crate::template::site::{SiteVars, VarValue};
 
@@ -309,4 +309,24 @@ fn staging_shares_variable_files_but_not_the_name() {
     sources.site_file = String::from("staging.yaml");
     let errors = compile(&sources).expect_err("the name is taken");
     assert!(errors[0].message.contains("choose another `name`"));
+}
+
+#[test]
+fn a_complaint_about_a_line_after_a_loop_has_the_line_of_the_template() {
+    let compiled = compile_example(&[]);
+    for (directive, line) in [("proxy_pass", 11), ("server", 1)] {
+        let output = format!(
+            "invalid number of arguments in {directive:?} directive in /etc/nginx/conf.d/shop.conf:14"
+        );
+        let failure = HostFailure {
+            host: "h4",
+            step: "check",
+            reason: "check: exit status 1",
+            output: &output,
+        };
+
+        let found = compiled.locate_failure("edge", &failure);
+        let places = Vec::from_iter(found.iter().map(|error| (error.file.as_str(), error.line)));
+        assert_eq!(places, [(EDGE, 2), (UPSTREAM, line)]);
+    }
 }

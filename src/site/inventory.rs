@@ -98,7 +98,7 @@ impl Inventory {
         }
 
         for (key, section) in read_pairs(root, "groups") {
-            document.check_literal("a group", key, Kind::Name, findings);
+            document.check_literal("a group", key, Kind::Group, findings);
             inventory.add_group(key, section, findings);
         }
         inventory.read_members(&document, findings);

@@ -11,7 +11,7 @@ pub(crate) const SERVICE_SCHEMA: &str = ".schema/service.json";
 pub(crate) fn list_schemas() -> Vec<(&'static str, String)> {
     let mut site = describe_table(SITE);
     site["properties"]["members"]["minProperties"] = json!(1);
-    site["properties"]["groups"]["propertyNames"] = describe_scalar(Kind::Name);
+    site["properties"]["groups"]["propertyNames"] = describe_scalar(Kind::Group);
     site["required"] = SITE.iter().map(|setting| setting.name).collect();
 
     let mut service = describe_table(SERVICE);
@@ -56,6 +56,7 @@ fn describe_scalar(kind: Kind) -> Value {
 
     match kind {
         Kind::Name => literal("^[a-z][a-z0-9_-]{0,29}$"),
+        Kind::Group => literal("^[A-Za-z0-9_.-]+$"),
         Kind::Host | Kind::Role => {
             json!({"type": ["string", "integer"], "pattern": r"^[^\s,:@]+$"})
         }

@@ -48,6 +48,7 @@ pub(super) enum Shape {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Name,
+    Group,
     Host,
     Role,
     Variable,
@@ -80,7 +81,7 @@ pub(super) const GROUP: &[Setting] = &[
     setting("hosts", Shape::List(Kind::Host), "A list of host names."),
     setting(
         "children",
-        Shape::List(Kind::Name),
+        Shape::List(Kind::Group),
         "A list of groups whose hosts also belong to this group.",
     ),
     scalar(
@@ -179,6 +180,7 @@ impl Kind {
     pub(super) fn describe(self) -> &'static str {
         match self {
             Self::Name => NAME_RULE,
+            Self::Group => "one name of letters, digits, -, _ and .",
             Self::Host => "one host name of letters, digits, -, _ and .",
             Self::Role => {
                 "the name of a role for hosts (SITE.NAME, but not SITE.apply, SITE.plan or SITE.host)"
@@ -211,6 +213,7 @@ impl Kind {
 
         match self {
             Self::Name => keep_if(is_valid_name(text)),
+            Self::Group => keep_if(is_name(text.trim_start_matches('_'))),
             Self::Host => keep_if(is_name(text) && check_name(text).is_ok()),
             Self::Role => keep_if(is_host_role(text)),
             Self::Variable => keep_if(is_identifier(text) && !is_reserved(text)),

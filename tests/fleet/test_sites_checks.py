@@ -90,6 +90,11 @@ VALID = [
     {VARS: "# versions is for the playbook.\nversions: [1]"},
     {VARS: "https_port: 1\napi_port: 2", PAGE: "{{ http_port | default(80) }} {{ app_port | default(81) }}"},
     {SHOP: "check: stat -c %s /srv/shop/index.html"},
+    {
+        SITE: "  EU: {children: [production_web_servers_in_frankfurt]}\n  production_web_servers_in_frankfurt: {children: [web]}",
+        "group_vars/EU.yml": "region: eu",
+        PAGE: "{{ region }}",
+    },
     {SHOP: "check: version=1; test $version -a $HOME"},
     {PAGE: "${a:-${version}} {a: { version }}", f"{FILES}/srv/alert.tmpl": "{{ .Labels }} {% if user %}"},
     {f"{UNITS}/backup.timer": TIMER, UNIT: "[Unit]\nWants=backup.timer"},

@@ -122,6 +122,8 @@ pub(super) struct Findings {
     /// The error message if the template read a `vars` value that hooks do not support, such as one
     /// encrypted by Ansible Vault. Only the first error is kept.
     pub(super) unusable: Option<String>,
+    /// Whether a site's template has listed all variables of a host in `hostvars`.
+    pub(super) has_listed_host_vars: bool,
 }
 
 pub(super) struct Warning {

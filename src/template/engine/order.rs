@@ -98,9 +98,14 @@ pub(super) fn list_pairs(mapping: &Value) -> impl Iterator<Item = (Value, Value)
 /// Normally, iterating over a reordered mapping makes the engine render the template again, to see
 /// whether the order affects the output. Iterating inside `step` does not trigger that check.
 pub(super) fn ignore_listing<T>(step: impl FnOnce() -> T) -> T {
-    let before = findings::update(|findings| findings.reordered.take());
+    let reordered = findings::update(|findings| findings.reordered.take());
+    let has_listed_host_vars = findings::update(|findings| findings.has_listed_host_vars);
     let result = step();
-    findings::update(|findings| findings.reordered = before);
+
+    findings::update(|findings| {
+        findings.reordered = reordered;
+        findings.has_listed_host_vars = has_listed_host_vars;
+    });
     result
 }
 

@@ -130,7 +130,7 @@ fn a_host_sees_its_inventory_secrets_and_backends() {
         ("10.0.0.9", "{{ inventory_hostname_short }}", "10.0.0.9"),
         ("b", "{{ hostvars.values() | select | map(attribute='port') | join(' ') }}", "81 80"),
         ("b", "{% set _ = groups.web.remove('b') %}{{ groups.web }}", "['a.example']"),
-        ("b", "{{ template_path | basename }}", "shop.conf.j2"),
+        ("b", "{{ 'port' in hostvars.b }} {{ hostvars.b['none'] is defined }}", "True False"),
         ("b", "{{ dsn }}", SECRET),
         ("b", "{% for b in backends('shop') %}{{ b.name }}={{ b.endpoint }};{% endfor %}", "x=x:80;y=y:80;"),
     ];
@@ -146,7 +146,7 @@ fn a_host_sees_its_inventory_secrets_and_backends() {
 #[test]
 fn a_result_that_may_differ_from_ansible_gets_a_warning() {
     for (text, advice) in [
-        ("{{ template_path }}", "basename"),
+        ("{{ template_path }}", "shop.conf.j2t: `template_path`"),
         ("{{ hostvars.b | list }}", "by name"),
     ] {
         let output = render(&to_vars(""), "b", text);

@@ -40,6 +40,13 @@ pub(crate) fn render(
 
     let findings = findings::take();
     warnings.extend(findings.skipped_backends);
+    if findings.has_listed_host_vars {
+        warnings.push(format!(
+            "{name}: the variables of a host in `hostvars` are listed in another order than in \
+             Ansible, and without its facts; read them by name"
+        ));
+    }
+
     Ok(Output {
         text,
         warnings,

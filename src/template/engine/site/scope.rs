@@ -22,9 +22,7 @@ type Evaluated = Result<Value, Failure>;
 
 const TEMPLATE_PATH: &str = "template_path";
 
-const PATH_WARNING: &str = ": `template_path` is only the file's name, while Ansible may add directories; write `template_path | basename`";
-
-const LISTING_WARNING: &str = ": the variables of a host in `hostvars` are listed in another order than in Ansible, and without its facts; read them by name";
+const PATH_WARNING: &str = ": `template_path` is the template's file name in the site, which may differ from its `src` in Ansible; compare the file, and remove or set this variable";
 
 /// The reader of the variables. Only a file may depend on secrets, backends and `host`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -319,7 +317,7 @@ impl Scope {
         let mut warnings = Vec::from_iter(source.warnings.iter().map(String::as_str));
         let reads_path = program.names.read.contains(TEMPLATE_PATH)
             && self.site.vars.find(&self.target, TEMPLATE_PATH).is_none();
-        if reads_path && !text.contains("basename") {
+        if reads_path {
             warnings.push(PATH_WARNING);
         }
         for warning in warnings {
@@ -411,9 +409,7 @@ impl Object for Scope {
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
-        lock(&self.memory)
-            .warnings
-            .insert(LISTING_WARNING.to_owned());
+        findings::update(|findings| findings.has_listed_host_vars = true);
 
         let mut names = BTreeSet::from([
             "group_names",

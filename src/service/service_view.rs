@@ -14,7 +14,7 @@ use crate::access::Principal;
 use crate::api::Api;
 use crate::fleet::history::HistoryQuery;
 use crate::fleet::report::table::HeardReport;
-use crate::fleet::report::{Item, NOT_RUNNING};
+use crate::fleet::report::{Item, Level, NOT_RUNNING};
 use crate::fleet::rollout::coordinator::{ChangeHistory, FleetHooks, HookReports, KeyChange};
 use crate::fleet::rollout::state::{FleetState, Participant};
 use crate::fleet::rollout::{
@@ -376,7 +376,7 @@ impl Survey<'_> {
             .into_iter()
             .flat_map(|heard| &heard.report.items.hooks);
         if let Some(item) = items.find(|item| item.name == group.hook) {
-            self.add_hook_report(&mut hook, item);
+            self.add_hook_report(&mut hook, host, item);
         }
         if !self.is_root && hook.reason.is_some() {
             mask_instances(self.store, self.caller, hook.reason.iter_mut().collect());
@@ -399,7 +399,22 @@ impl Survey<'_> {
         }
     }
 
-    fn add_hook_report(&self, hook: &mut HookState, item: &Item) {
+    /// Returns whether a host has postponed its turn because of this balancer. That host announces
+    /// itself again, so the balancer's old list is correct, and it reports no fault until the retry.
+    fn has_postponed_turn(&self, host: &str, hook: &str) -> bool {
+        let blame = format!("the hook {hook} on {host} is failing");
+        let hosts = self
+            .overview
+            .rollouts
+            .iter()
+            .flat_map(|rollout| &rollout.hosts);
+        hosts
+            .filter(|waiting| !waiting.is_drained && !self.state.is_silent(&waiting.name))
+            .filter_map(|waiting| waiting.reason.as_deref())
+            .any(|reason| reason.contains(blame.as_str()))
+    }
+
+    fn add_hook_report(&self, hook: &mut HookState, host: &str, item: &Item) {
         hook.is_stuck_balancer = item.follower.as_ref().is_some_and(|follower| {
             let mut keys = self
                 .state
@@ -409,13 +424,19 @@ impl Survey<'_> {
             follower.is_failing
                 && keys.any(|key| follower.watches(follower.api, &format!("/{key}")))
         });
+        hook.is_stuck_balancer |=
+            item.follower.is_some() && self.has_postponed_turn(host, &item.name);
 
         // Only root may read the hosts' reports.
         if !self.is_root {
             return;
         }
-        if hook.is_stuck_balancer && hook.reason.is_none() && !item.detail.is_empty() {
-            hook.reason = Some(item.detail.clone());
+        if hook.is_stuck_balancer && hook.reason.is_none() {
+            hook.reason = if item.level == Level::Ok || item.detail.is_empty() {
+                item.failure.as_ref().map(|failure| failure.reason.clone())
+            } else {
+                Some(item.detail.clone())
+            };
         }
 
         // A host keeps its last failure after it has recovered, so that may be about something else.

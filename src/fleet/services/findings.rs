@@ -17,6 +17,7 @@ use crate::util::plural::counted;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Topic {
     Halt,
+    Balancer,
     Host,
     Wait,
     Change,
@@ -28,8 +29,6 @@ pub(super) fn list_findings(service: &ServiceFacts) -> Vec<(Topic, Finding)> {
     for rollout in &service.rollouts {
         if let Some(halt) = &rollout.halt {
             findings.push((Topic::Halt, explain_halt(service, rollout, halt)));
-        } else if let Some(finding) = explain_undo(service, rollout) {
-            findings.push((Topic::Change, finding));
         }
         if rollout.paused_at.is_some() {
             let finding = Finding::new(Level::Warning, "changes are paused".to_owned());
@@ -41,11 +40,26 @@ pub(super) fn list_findings(service: &ServiceFacts) -> Vec<(Topic, Finding)> {
     }
 
     for (name, host) in &service.hosts {
+        let topic = if host.rate() == Condition::Stuck {
+            Topic::Balancer
+        } else {
+            Topic::Host
+        };
         let own = explain_host(service, name, host);
-        findings.extend(own.into_iter().map(|finding| (Topic::Host, finding)));
+        findings.extend(own.into_iter().map(|finding| (topic, finding)));
     }
     for (name, blocker) in list_stuck_waits(service) {
         findings.push((Topic::Wait, explain_wait(name, blocker)));
+    }
+
+    // Beside a present fault, an old failure would be mistaken for its cause.
+    if findings
+        .iter()
+        .all(|(_, finding)| finding.level != Level::Problem)
+    {
+        for rollout in &service.rollouts {
+            findings.extend(explain_undo(service, rollout).map(|finding| (Topic::Change, finding)));
+        }
     }
     findings.extend(explain_progress(service).map(|finding| (Topic::Change, finding)));
     findings

@@ -200,6 +200,10 @@ fn an_undone_failure_is_explained_until_the_next_change() {
         "change 2 (commit c2) was undone after it failed on h1: verify: exit status 1"
     );
 
+    let mut faulty = service.clone();
+    faulty.hosts = shop(kill).hosts;
+    assert_eq!(summarize(&[faulty]).findings.len(), 1);
+
     service.changes.insert(0, change(4, None));
     assert!(summarize(&[service]).findings.is_empty());
 }

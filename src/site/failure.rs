@@ -186,6 +186,7 @@ fn list_suspects(failure: &HostFailure<'_>) -> &'static [&'static str] {
         "prepare" if failure.reason.starts_with("prepare:") => &["prepare"],
         "check" if failure.reason.starts_with("check:") => &["check"],
         "command" => &["restart", "reload"],
+        _ if failure.reason == "a service has died" => &["restart", "reload"],
         "verify" if is_inactive => &["restart", "reload", "health"],
         "verify" if is_port_closed => &["port", "health", "restart", "reload"],
         "verify" | "hold" | "return" => &["health", "port", "restart", "reload"],

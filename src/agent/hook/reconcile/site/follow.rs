@@ -20,6 +20,7 @@ use crate::agent::hook::reconcile::rendering::prepare::{PrepareError, Prepared};
 use crate::agent::hook::reconcile::storage::good::FileSet;
 use crate::agent::hook::reconcile::storage::site::BackendLists;
 use crate::agent::hook::reconcile::storage::unchecked::{UncheckedFiles, restore_old_files};
+use crate::agent::hook::schema::site::is_announcer_path;
 use crate::agent::hook::shutdown::Stage;
 
 impl Attempt {
@@ -156,8 +157,10 @@ impl Attempt {
             _ => balancer.passed.clone(),
         };
         let Some(inputs) = inputs else {
+            // Only the first turn can change a list that another hook or a person has written.
+            let has_foreign_list = mentions_instance(&self.plan, &lists);
             self.record.site.backends = lists;
-            return Ok(true);
+            return Ok(!has_foreign_list);
         };
 
         let installed = Arc::new(with_commands_of(&self.plan, &inputs));
@@ -257,6 +260,22 @@ impl Attempt {
         let plan = Arc::clone(&self.plan);
         in_thread(move || FileSet::save_contents(&plan, &files)).await
     }
+}
+
+/// Returns whether a file that the hook is to render already has the host or the endpoint of an instance.
+fn mentions_instance(plan: &StatePlan, lists: &BackendLists) -> bool {
+    plan.hook.templates.iter().any(|template| {
+        if is_announcer_path(&template.dest) || !template.dest.is_file() {
+            return false;
+        }
+
+        let bytes = std::fs::read(&template.dest).unwrap_or_default();
+        let text = String::from_utf8_lossy(&bytes);
+        let mut instances = lists.values().flatten();
+        instances.any(|(host, endpoint)| {
+            text.contains(endpoint.as_str()) || text.contains(&format!("{host}:"))
+        })
+    })
 }
 
 /// Returns `plan` with the check and the reload of the version in `inputs`.

@@ -128,8 +128,10 @@ pub(crate) fn inherit_preparation(
         return Ok(());
     }
 
-    let Some(earlier) = find_predecessor(plan, |earlier| earlier.preparation.has_passed(&command))
-    else {
+    let is_prepared = |earlier: &RenderRecord| earlier.preparation.has_passed(&command);
+    let predecessor =
+        find_predecessor(plan, is_prepared).or_else(|| find_by_unit(plan, is_prepared));
+    let Some(earlier) = predecessor else {
         return Ok(());
     };
     record.preparation = earlier.preparation;
@@ -154,6 +156,24 @@ fn find_predecessor(
         }
     }
     None
+}
+
+/// Returns the record of a site's service with the same unit. A renamed service may have no files.
+fn find_by_unit(
+    plan: &StatePlan,
+    is_wanted: impl Fn(&RenderRecord) -> bool,
+) -> Option<RenderRecord> {
+    let unit = plan.hook.site.as_ref()?.unit.as_ref()?;
+    let find_unit = |record: &RenderRecord| -> Option<String> {
+        record.hook.as_ref()?.parse().ok()?.site?.unit
+    };
+
+    let entries = fs::read_dir(plan.state.parent()?).ok()?.flatten();
+    entries
+        .map(|entry| entry.path())
+        .filter(|path| path.extension() == plan.state.extension())
+        .map(|path| RenderRecord::peek(&path))
+        .find(|record| is_wanted(record) && find_unit(record).as_ref() == Some(unit))
 }
 
 fn to_path(plan: &StatePlan, dest: &Path) -> PathBuf {

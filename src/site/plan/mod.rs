@@ -10,6 +10,7 @@
 //! - `inspection` checks the rendered files.
 //! - `effect` compares two renderings.
 //! - `order` finds the waits, and the balancers that follow.
+//! - `takeover` refuses the renames and adoptions that need an apply of their own.
 //! - `offline` renders without a cluster.
 
 mod binding;
@@ -21,6 +22,7 @@ mod order;
 mod planner;
 mod rendering;
 mod secrets;
+mod takeover;
 mod version;
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use super::model::{Action, Effect, Plan, PlanInput, ServiceChange};
 use super::order::Transition;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
-use super::{binding, secrets};
+use super::{binding, secrets, takeover};
 use crate::api::Api;
 use crate::fleet::history::WantedKeys;
 use crate::fleet::site::{Assignments, layout};
@@ -74,6 +74,7 @@ pub(crate) fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diag
         transition
             .find_deadlock()
             .or_else(|| transition.find_blocked_switch())
+            .or_else(|| transition.find_blocked_takeover())
             .map(|fault| fault.locate(compiled)),
     );
     findings.extend(binding::check_hosts(input, &bound));
@@ -204,6 +205,8 @@ impl Planner<'_> {
             let Some(after) = self.render(&renderer, host, target) else {
                 continue;
             };
+            self.check_rename(new, host, &after)?;
+
             let old_target = old.hosts.get(host);
             let before = old_renderer
                 .as_ref()
@@ -234,6 +237,29 @@ impl Planner<'_> {
             self.render(&renderer, &to_host_name(target), target);
         }
         Ok(effects)
+    }
+
+    /// Fails if `new` takes the unit of a service that leaves `host`, and has to restart it.
+    fn check_rename(
+        &self,
+        new: &ServiceVersion,
+        host: &str,
+        after: &HostRendering<'_>,
+    ) -> Result<(), Fault> {
+        if after.hook.turn.withdraws
+            && let Some(former) = takeover::find_former(self.old, self.new, new, host)
+            && let Ok(renderer) =
+                Renderer::new(former, &self.list_backends(former, new), self.batch)
+            && let Ok(before) = renderer.render(&former.hosts[host], self.to_facts(host))
+            && let Some(edit) = takeover::find_edit(&before, after)
+        {
+            let message = format!(
+                "{} takes over the unit of {} on {host}, and cannot restart it in the same apply; apply the rename and the change of {edit} separately",
+                new.name, former.name
+            );
+            return Err(Fault::new(&new.hook_key(), &message));
+        }
+        Ok(())
     }
 
     /// Renders the new version for a host, and records its problems.

@@ -1,0 +1,91 @@
+//! Finds the restarts that cannot succeed while a service is renamed or adopted.
+//!
+//! A renamed service cannot restart, because its host may no longer announce the former name, which
+//! the balancers still list. A balancer that takes over follows only after its first turn.
+
+use super::effect::Comparer;
+use super::model::{Action, CommandKind};
+use super::order::Transition;
+use super::rendering::HostRendering;
+use super::version::{Fault, ServiceVersion, SiteVersion};
+use crate::agent::hook::site::is_announcer_path;
+
+/// Returns the service that leaves `host` while `service` arrives there with the same unit.
+pub(super) fn find_former<'a>(
+    old: &'a SiteVersion,
+    new: &SiteVersion,
+    service: &ServiceVersion,
+    host: &str,
+) -> Option<&'a ServiceVersion> {
+    if runs(old, &service.name, host) {
+        return None;
+    }
+
+    let unit = find_unit(service, host)?;
+    old.services
+        .values()
+        .find(|former| find_unit(former, host) == Some(unit) && !runs(new, &former.name, host))
+}
+
+/// Names a path or a setting for which a renamed service would restart.
+pub(super) fn find_edit(before: &HostRendering<'_>, after: &HostRendering<'_>) -> Option<String> {
+    if after.hook.prepare.is_some() && after.hook.prepare != before.hook.prepare {
+        return Some(String::from("`prepare`"));
+    }
+
+    let effect = Comparer::default().compare(Some(before), after);
+    let mut files = effect.files.iter();
+    let edited = files.find(|file| file.unknown.is_none() && !is_announcer_path(&file.path))?;
+    Some(edited.path.display().to_string())
+}
+
+impl Transition<'_> {
+    /// Finds a backend that restarts beside a balancer which takes over. The backend would hold the
+    /// host's turn while it waits for the balancer.
+    pub(super) fn find_blocked_takeover(&self) -> Option<Fault> {
+        for change in self.changes {
+            let mut commands = change.effect.commands.iter();
+            let restarts = commands
+                .any(|command| command.kind == CommandKind::Restart && command.unknown.is_none());
+            if !restarts || change.effect.action != Action::Change {
+                continue;
+            }
+
+            let backend = &change.service;
+            for (name, balancer) in &self.new.services {
+                if balancer.list_followed().contains(backend)
+                    && let Some(host) = change
+                        .hosts
+                        .iter()
+                        .find(|host| self.takes_over(balancer, host))
+                {
+                    let message = format!(
+                        "{name} takes over a balancer on {host}, so {backend} cannot restart there in the same apply; apply the two changes separately"
+                    );
+                    return Some(Fault::new(&balancer.hook_key(), &message));
+                }
+            }
+        }
+        None
+    }
+
+    /// Returns whether `service` replaces a hand-written hook or another service on `host`.
+    fn takes_over(&self, service: &ServiceVersion, host: &str) -> bool {
+        let status = self.input.status.hosts.get(host);
+        let has_hook = status.is_some_and(|status| status.other_hooks.contains(&service.name));
+        let arrives = service.hosts.contains_key(host) && !runs(self.old, &service.name, host);
+        arrives && (has_hook || find_former(self.old, self.new, service, host).is_some())
+    }
+}
+
+fn runs(site: &SiteVersion, name: &str, host: &str) -> bool {
+    let service = site.services.get(name);
+    service.is_some_and(|service| service.hosts.contains_key(host))
+}
+
+fn find_unit<'a>(service: &'a ServiceVersion, host: &str) -> Option<&'a str> {
+    service
+        .find_settings(service.hosts.get(host)?)?
+        .unit
+        .as_deref()
+}

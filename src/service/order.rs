@@ -148,7 +148,7 @@ fn decide(
     let list_announced = |directory: &str| store.list_announced(directory);
     let turns = Queue::new(table.state(), &list_announced);
 
-    if query.retirement.is_some()
+    if let Some(retirement) = &query.retirement
         && let Some(site) = find_leaving_site(store, query)
     {
         let departure = Departure {
@@ -158,8 +158,13 @@ fn decide(
             service: &query.hook,
             host,
         };
+
+        let mut removal_wait = departure.find_wait(&turns);
+        if removal_wait.is_none() && retirement.restarts {
+            removal_wait = departure.find_restart_wait();
+        }
         return Ok(Clearance {
-            removal_wait: departure.find_wait(&turns),
+            removal_wait,
             undone_since: departure.find_undone_since(),
             ..Clearance::default()
         });

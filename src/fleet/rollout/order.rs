@@ -86,6 +86,9 @@ pub(crate) struct RetirementQuery {
     pub(crate) min_healthy: Option<MinHealthy>,
     /// The key of the hook's definition, if that was deleted.
     pub(crate) deleted_key: Option<String>,
+    /// Whether the host restarts a unit that outlasts the service of a site.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) restarts: bool,
 }
 
 /// The response to an [`OrderQuery`]. The default lets the hook do everything at once.

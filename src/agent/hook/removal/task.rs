@@ -265,6 +265,7 @@ impl RemovalTask {
 
         let stopping = stopping.unwrap_or_default();
         query.services = retirement.list_affected(&stopping);
+        query.restarts = retirement.must_restart(&units);
         if undone_since.is_some() {
             // Never delay an undo, which only restores the state before the failed change.
             query.services = Some(Vec::new());
@@ -308,6 +309,7 @@ impl RemovalTask {
             services: self.hook.turn.services.clone(),
             min_healthy: self.hook.min_healthy,
             deleted_key: None,
+            restarts: false,
         };
         if self.note.index > 0 {
             query.deleted_key = self.hook.source.as_ref().map(|source| source.key.clone());
@@ -430,14 +432,7 @@ impl RemovalTask {
     }
 
     fn show_failure(&self, error: &RemovalError) {
-        let unit = self.hook.site.as_ref().and_then(|site| site.unit.as_ref());
-        let reason = match (error, unit) {
-            // The service has left the site, so no apply can correct its check.
-            (RemovalError::Step(ApplyError::HookCheck(_)), Some(unit)) => format!(
-                "not retired: `check` fails without the service's files; stop {unit} on this host, or remove what refers to them"
-            ),
-            _ => format!("not retired: {error}"),
-        };
+        let reason = format!("not retired: {error}");
         (self.print)(Some(&self.name), &format!("{reason}; retrying"));
 
         let index = self.note.index;

@@ -40,6 +40,7 @@ fn may_retire(site: &Site, min_healthy: Option<MinHealthy>) -> bool {
         services: Some(vec!["web".to_owned()]),
         min_healthy,
         deleted_key: Some(DELETED.to_owned()),
+        restarts: false,
     };
     let list_announced = |_: &str| Vec::from_iter(site.announced.values().cloned());
     let has_key = |_: Api, key: &str| key == KEPT;

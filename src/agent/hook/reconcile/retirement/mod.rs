@@ -4,8 +4,10 @@
 //! - `withdrawal` withdraws the services.
 //! - `units` stops the units and announcers that the hook has created.
 //! - `reload` chooses what to reload.
+//! - `site` has the rules for a unit that outlasts the service of a site.
 
 mod reload;
+mod site;
 mod units;
 mod withdrawal;
 
@@ -17,7 +19,7 @@ use tokio::sync::watch;
 
 use self::reload::Reload;
 use self::units::{has_property, to_systemctl};
-use super::deploy::apply::{ApplyError, Attempt, TrialRecovery};
+use super::deploy::apply::{ApplyError, Attempt, Change, TrialRecovery};
 use super::deploy::process::TurnProcess;
 use super::output::Signature;
 use super::owned_units::{ANNOUNCER, has_systemd, list_owned_units, to_service};
@@ -31,7 +33,6 @@ use crate::agent::hook::PrintLine;
 use crate::agent::hook::command::CommandSpec;
 use crate::agent::hook::environment::hook_variables;
 use crate::agent::hook::event::state::StateError;
-use crate::agent::hook::schema::site::is_announcer_path;
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::tail::OutputTail;
 use crate::client::Client;
@@ -179,18 +180,31 @@ impl Retirement {
         }
 
         // The check protects the reload. Without a reload, it would only miss the removed files.
-        // Commands that have never passed may be the very reason for the removal.
-        let reload = self.choose_reload(stopped).await?;
+        // Commands that have never passed may be the very reason for the removal, and the check
+        // of an undone service need not fit the files that the host had before.
+        let restarts = self.must_restart(stopped);
+        let mut reload = self.choose_reload(stopped).await?;
         let has_passed = !self.attempt.record.has_never_passed();
         let mut plan = self.plan.clone();
-        if reload.is_none() || !has_passed {
+        if reload.is_none() || !has_passed || self.is_undone_in_site() {
             Arc::make_mut(&mut plan.hook).files.check = None;
         }
-        self.attempt.plan = Arc::new(plan);
 
-        let mut change = Box::pin(self.attempt.write_and_check(self.target.clone())).await?;
-        change.obsolete_units.clear();
-        Box::pin(self.attempt.replace(&mut change)).await?;
+        // A unit that the undone change has installed may be unable to run without its files.
+        let may_lack_files =
+            self.is_undone_in_site() && owned::list_restorable(&self.plan, &self.target).is_empty();
+        let must_load = has_passed && !may_lack_files;
+
+        let mut change = match self.replace_files(plan).await {
+            // The service has left the site, so no apply could make another attempt pass.
+            Err(error @ ApplyError::HookCheck(_))
+                if self.plan.hook.site.is_some() && !error.is_shutdown() =>
+            {
+                reload = None;
+                self.keep_files().await?
+            }
+            replaced => replaced?,
+        };
         change.wait_until_durable().await?;
         for line in std::mem::take(&mut self.attempt.written) {
             self.attempt.log(&line);
@@ -201,8 +215,9 @@ impl Retirement {
         }
         if let Some(spec) = reload {
             match self.run_reload(spec).await {
-                Err(error) if has_passed || error.is_shutdown() => return Err(error),
+                Err(error) if must_load || error.is_shutdown() => return Err(error),
                 Err(error) => self.missed_reload = Some(error.summary()),
+                Ok(()) if restarts => self.wait_for_startup().await,
                 Ok(()) => {}
             }
         }
@@ -220,6 +235,16 @@ impl Retirement {
     /// Describes a failure for the host's report.
     pub(in crate::agent::hook) fn explain(&self, error: &ApplyError, index: u64) -> StepFailure {
         self.attempt.explain(error, index)
+    }
+
+    /// Prunes and restores as `plan` says.
+    async fn replace_files(&mut self, plan: StatePlan) -> Result<Change, ApplyError> {
+        self.attempt.plan = Arc::new(plan);
+
+        let mut change = Box::pin(self.attempt.write_and_check(self.target.clone())).await?;
+        change.obsolete_units.clear();
+        Box::pin(self.attempt.replace(&mut change)).await?;
+        Ok(change)
     }
 
     /// Returns the command that reloads the programs which keep running, and notes any that it misses.
@@ -262,6 +287,9 @@ impl Retirement {
                 continue;
             }
 
+            if self.must_restart(stopped) {
+                return Ok(Some(to_systemctl(&["restart", unit.as_str()])));
+            }
             if has_property(unit, "CanReload=yes").await? {
                 reloaded.push(unit.as_str());
                 if self.plan.hook.site.is_some() && self.plan.withholds() {
@@ -277,16 +305,6 @@ impl Retirement {
         }
         reloaded.insert(0, "reload");
         Ok(Some(to_systemctl(&reloaded)))
-    }
-
-    /// Returns whether a site's service keeps all of its own files, as after an adoption or a rename.
-    fn changes_only_announcers(&self) -> bool {
-        if self.plan.hook.site.is_none() {
-            return false;
-        }
-        let mut changed = owned::list_prunable(&self.plan, &self.target);
-        changed.extend(owned::list_restorable(&self.plan, &self.target));
-        !changed.is_empty() && changed.iter().all(|path| is_announcer_path(path))
     }
 
     /// Runs a reload, and waits until a balancer has loaded or rejected its configuration.

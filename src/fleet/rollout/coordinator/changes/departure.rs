@@ -50,6 +50,31 @@ impl<'a> Departure<'a> {
         }
     }
 
+    /// Returns why the host must not restart the service's unit yet. Leaving hosts take no turns,
+    /// so they restart in the order of their names.
+    pub(crate) fn find_restart_wait(&self) -> Option<OrderWait> {
+        let Self { site, service, .. } = *self;
+        let placement = self.fleet.reports.sites.get(site)?;
+        let (KeyChange { since, .. }, _) = self.find_move()?;
+        let group = Group::of_service(site, service);
+
+        for (name, host) in self.fleet.list_reported_services(site) {
+            let comes_first =
+                name == service && host.as_str() < self.host && placement.excludes(service, &host);
+            if comes_first
+                && self
+                    .fleet
+                    .find(&group, &host)
+                    .rate(since)
+                    .stage
+                    .is_pending()
+            {
+                return Some(to_wait(format!("{service} leaves {host} first"), false));
+            }
+        }
+        None
+    }
+
     /// Returns the first index of a failed change, if its automatic undo has taken the service away.
     pub(crate) fn find_undone_since(&self) -> Option<u64> {
         let (undo, _) = self.find_move()?;

@@ -358,6 +358,14 @@ impl Survey<'_> {
             output: None,
         };
 
+        // An instance that dies after its rollout has ended is a fault, and no change in progress.
+        let participant = self.state.participant(host, group);
+        let is_observed = participant.is_some_and(|participant| participant.watch.is_some());
+        if hook.stage == HookStage::Observing && !is_observed {
+            hook.stage = HookStage::Applied;
+            hook.reason = None;
+        }
+
         if let Some(fault) = self.find_load_fault(host, group) {
             hook.stage = HookStage::Unable;
             hook.reason = Some(fault);

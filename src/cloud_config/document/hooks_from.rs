@@ -48,10 +48,14 @@ pub(super) fn parse(entry: &Entry<'_>, report: &mut Report) -> HooksFrom {
 pub(super) fn parse_site(entry: &Entry<'_>, report: &mut Report) -> Option<String> {
     match entry.value.scalar() {
         Some(name) if is_valid_name(name) => Some(name.to_owned()),
-        Some(_) | None => report.reject(
-            entry.position,
-            "coreos.site must be the `name` of one site, such as production",
-        ),
+        Some(_) | None => {
+            // Only warn, because 0.4.0 accepted any value. An apply names each host that has not joined.
+            report.warning(
+                entry.position,
+                "coreos.site must be the `name` of one site, such as production; ignored",
+            );
+            None
+        }
     }
 }
 
@@ -135,11 +139,11 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_site_rejects_the_document() {
+    fn an_invalid_site_is_ignored() {
         for settings in ["site: [shop]", "site: staging.yaml", "sites: shop"] {
             let mut report = Report::default();
-            parse_coreos(settings, &mut report);
-            assert!(report.has_errors(), "{settings}");
+            assert_eq!(parse_coreos(settings, &mut report), HooksFrom::Absent);
+            assert!(!report.has_errors(), "{settings}");
         }
     }
 }

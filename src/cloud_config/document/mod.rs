@@ -326,7 +326,11 @@ impl Document {
                 let message = format!("{name} belongs at the top level, not below coreos; ignored");
                 report.warning(entry.position, message);
             }
-            _ => entry.refuse_misspelled("coreos", COREOS, report),
+            _ => {
+                // Only warn of a word that resembles `site`, because 0.4.0 accepted such a document.
+                let strict = Vec::from_iter(COREOS.iter().copied().filter(|name| *name != "site"));
+                entry.refuse_misspelled("coreos", &strict, report);
+            }
         }
     }
 

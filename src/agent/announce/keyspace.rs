@@ -9,6 +9,7 @@ use super::SECOND;
 use super::claim::{Found, StorePosition};
 use crate::api::Api;
 use crate::client::{Client, v3};
+use crate::fleet::site::layout::parse_instance_key;
 
 /// The maximum timeout of an announcer's requests. `Entry::request_timeout` chooses a shorter
 /// timeout if the key's TTL is short.
@@ -52,6 +53,13 @@ impl Entry<'_> {
             Api::V2 => format!("grant ROLE --path '{key}' --readwrite"),
             Api::V3 => format!("grant-permission ROLE readwrite '{key}'"),
         };
+
+        // A hand-written announcer may also have a key of this form.
+        if self.api == Api::V2 && parse_instance_key(self.key).is_some() {
+            return format!(
+                "access denied; apply the site or, outside a site, run etcdctl role {grant}"
+            );
+        }
         format!("access denied; run etcdctl role {grant}")
     }
 

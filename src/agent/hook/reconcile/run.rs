@@ -22,7 +22,9 @@ use super::rendering::prepare::{Prepared, SourceCheck};
 use super::schedule::Schedule;
 use super::site::balancer::Balancer;
 use super::storage::backup;
-use super::storage::claim::{ClaimError, claim, inherit_pending_command, inherit_preparation};
+use super::storage::claim::{
+    ClaimError, claim, inherit_pending_command, inherit_preparation, wait_for_release,
+};
 use super::storage::origin::Origin;
 use super::storage::owned;
 use super::storage::record::{RecordFile, RenderRecord};
@@ -111,6 +113,7 @@ pub(in crate::agent::hook) async fn run(
 
     notify.record_lock(&plan.name);
     record.adapt(&plan).map_err(RunError::State)?;
+    Box::pin(wait_for_release(&plan, &stage)).await;
     inherit_preparation(&plan, &file, &mut record).map_err(RunError::State)?;
     inherit_pending_command(&plan, &file, &mut record).map_err(RunError::State)?;
 

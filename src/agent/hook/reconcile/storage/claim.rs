@@ -5,6 +5,10 @@ use std::fs::{self, TryLockError};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use tokio::sync::watch;
+use tokio::time::sleep;
 
 use super::record::{RecordFile, RenderRecord};
 use crate::agent::hook::event::state::StateError;
@@ -12,7 +16,13 @@ use crate::agent::hook::lock_file;
 use crate::agent::hook::reconcile::digest::digest;
 use crate::agent::hook::reconcile::output::directory::resolve;
 use crate::agent::hook::reconcile::plan::StatePlan;
+use crate::agent::hook::shutdown::Stage;
 use crate::util::file_lock::FileLock;
+
+/// The maximum wait for a file that moves between hooks. Another process may never release it.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(600);
+
+const RELEASE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The destinations of all hooks of this process, including those that hold no locks yet.
 static DECLARED: Mutex<Vec<Declared>> = Mutex::new(Vec::new());
@@ -90,6 +100,40 @@ pub(crate) fn claim(plan: &StatePlan) -> Result<Vec<FileLock>, ClaimError> {
         }
     });
     claims.collect()
+}
+
+/// Waits for the files that a change moves to a site's service. The former version of another
+/// service keeps their locks until its turn has ended.
+pub(in crate::agent::hook) async fn wait_for_release(
+    plan: &StatePlan,
+    stage: &watch::Receiver<Stage>,
+) {
+    if plan.hook.site.is_none() || !plan.is_from_change {
+        return;
+    }
+
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    for dest in plan.resolved_dests() {
+        while is_moving(plan, &dest)
+            && *stage.borrow() == Stage::Running
+            && Instant::now() < deadline
+        {
+            sleep(RELEASE_INTERVAL).await;
+        }
+    }
+}
+
+/// Returns whether `resolved` is locked, although no other hook is defined to write it.
+fn is_moving(plan: &StatePlan, resolved: &Path) -> bool {
+    let path = to_path(plan, resolved);
+    if !matches!(lock_file::lock(&path), Err(TryLockError::WouldBlock)) {
+        return false;
+    }
+
+    let declared = DECLARED.lock().unwrap_or_else(PoisonError::into_inner);
+    !declared
+        .iter()
+        .any(|item| item.resolved == resolved && item.state != plan.state)
 }
 
 /// Marks a renamed hook's command as pending if it was still pending under the old name. Otherwise,

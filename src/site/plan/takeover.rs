@@ -1,10 +1,10 @@
-//! Finds the restarts that cannot succeed while a service is renamed or adopted.
+//! Finds the restarts that cannot succeed while a service is renamed, merged or adopted.
 //!
 //! A renamed service cannot restart, because its host may no longer announce the former name, which
 //! the balancers still list. A balancer that takes over follows only after its first turn.
 
 use super::effect::Comparer;
-use super::model::{Action, CommandKind};
+use super::model::{Action, CommandKind, ServiceChange};
 use super::order::Transition;
 use super::rendering::HostRendering;
 use super::version::{Fault, ServiceVersion, SiteVersion};
@@ -20,7 +20,16 @@ pub(super) fn find_former<'a>(
     if runs(old, &service.name, host) {
         return None;
     }
+    find_leaving(old, new, service, host)
+}
 
+/// Returns a service that leaves `host`, and has the same unit there as `service`.
+fn find_leaving<'a>(
+    old: &'a SiteVersion,
+    new: &SiteVersion,
+    service: &ServiceVersion,
+    host: &str,
+) -> Option<&'a ServiceVersion> {
     let unit = find_unit(service, host)?;
     old.services
         .values()
@@ -40,30 +49,58 @@ pub(super) fn find_edit(before: &HostRendering<'_>, after: &HostRendering<'_>) -
 }
 
 impl Transition<'_> {
-    /// Finds a backend that restarts beside a balancer which takes over. The backend would hold the
-    /// host's turn while it waits for the balancer.
+    /// Finds a restart of an existing service that a merge, a rename or an adoption would block.
     pub(super) fn find_blocked_takeover(&self) -> Option<Fault> {
-        for change in self.changes {
-            let mut commands = change.effect.commands.iter();
-            let restarts = commands
-                .any(|command| command.kind == CommandKind::Restart && command.unknown.is_none());
-            if !restarts || change.effect.action != Action::Change {
-                continue;
-            }
+        let mut edits = self
+            .changes
+            .iter()
+            .filter(|change| change.effect.action == Action::Change);
+        edits.find_map(|change| {
+            self.check_merge(change)
+                .or_else(|| self.check_balancers(change))
+        })
+    }
 
-            let backend = &change.service;
-            for (name, balancer) in &self.new.services {
-                if balancer.list_followed().contains(backend)
-                    && let Some(host) = change
-                        .hosts
-                        .iter()
-                        .find(|host| self.takes_over(balancer, host))
-                {
-                    let message = format!(
-                        "{name} takes over a balancer on {host}, so {backend} cannot restart there in the same apply; apply the two changes separately"
-                    );
-                    return Some(Fault::new(&balancer.hook_key(), &message));
-                }
+    /// Refuses the restart of a unit that a leaving service also announces.
+    fn check_merge(&self, change: &ServiceChange) -> Option<Fault> {
+        if !change.effect.has_restart() {
+            return None;
+        }
+
+        let service = self.new.services.get(&change.service)?;
+        let leaving = change
+            .hosts
+            .iter()
+            .find_map(|host| find_leaving(self.old, self.new, service, host))?;
+        let message = format!(
+            "{} cannot restart its unit while {}, which has the same unit, leaves a host; keep {1}, if only without files, and remove it in a later apply",
+            service.name, leaving.name
+        );
+        Some(Fault::new(&service.hook_key(), &message))
+    }
+
+    /// Refuses the restart of a backend beside a balancer that takes over. The backend would hold
+    /// the host's turn while it waits for the balancer.
+    fn check_balancers(&self, change: &ServiceChange) -> Option<Fault> {
+        let mut commands = change.effect.commands.iter();
+        if !commands
+            .any(|command| command.kind == CommandKind::Restart && command.unknown.is_none())
+        {
+            return None;
+        }
+
+        let backend = &change.service;
+        for (name, balancer) in &self.new.services {
+            if balancer.list_followed().contains(backend)
+                && let Some(host) = change
+                    .hosts
+                    .iter()
+                    .find(|host| self.takes_over(balancer, host))
+            {
+                let message = format!(
+                    "{name} takes over a balancer on {host}, so {backend} cannot restart there in the same apply; apply the two changes separately"
+                );
+                return Some(Fault::new(&balancer.hook_key(), &message));
             }
         }
         None

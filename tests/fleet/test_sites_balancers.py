@@ -6,7 +6,7 @@ import shutil
 from fixture.balanced import EDGE, BalancedSite, to_gate
 from fixture.fleet import request
 from fixture.processes import kill_tree, wait_for
-from fixture.sites import FAILED
+from fixture.sites import FAILED, MISTAKE
 
 PLACES = {"shop": ["w1", "w2"], "edge": ["w3"]}
 
@@ -69,6 +69,10 @@ def test_a_move_beside_the_balancer_outlasts_the_leader_and_the_old_hosts_agent(
     assert w1.list_units() == {}
     assert w1.read("/srv/shop.conf") is None
 
+    (site.path / "services/edge").rename(site.path / "services/front")
+    site.place("three", shop=["w2", "w3"], front=["w3"])
+    assert "shop cannot restart there in the same apply" in site.ctl("plan", ".", status=MISTAKE)
+
 
 def test_a_balancer_keeps_an_instance_that_is_late_in_a_rebuilt_cluster(programs, processes):
     site, w1, w2, w3 = start_shop(programs, processes)
@@ -97,6 +101,9 @@ def test_a_renamed_service_keeps_running_behind_its_balancer(programs, processes
 
     (site.path / "services/shop").rename(site.path / "services/store")
     site.write_edge(EDGE.replace("'shop'", "'store'"))
+    site.place("two", store=["w1", "w2"], edge=["w3"])
+    assert "apply the rename and the change of /srv/shop.conf separately" in site.ctl("apply", ".", status=MISTAKE)
+
     site.place(store=["w1", "w2"], edge=["w3"])
     with site.under_traffic("w3"):
         site.apply()
@@ -104,3 +111,22 @@ def test_a_renamed_service_keeps_running_behind_its_balancer(programs, processes
     assert [host.list_units()["shop"] for host in (w1, w2)] == before
     assert set(w1.list_units()) == {"shop", "etcd-announce@production.store"}
     assert site.list_pages("w3") == {"one w1", "one w2"}
+
+
+def test_a_restart_waits_for_the_first_turn_of_a_renamed_balancer(programs, processes):
+    site, w1, w2, w3 = start_shop(programs, processes)
+    before = [host.list_units()["shop"] for host in (w1, w2)]
+
+    site.write_edge(prepare=to_gate("front"))
+    (site.path / "services/edge").rename(site.path / "services/front")
+    site.place("two", shop=["w1", "w2"], front=["w3"])
+    with site.under_traffic("w3"):
+        w3.close_gate("front")
+        output = site.start_apply("--first", "w1")
+        wait_for(lambda: "front on w3" in processes.read_log("w1-hooks"), "the backend waits for its balancer")
+        assert [host.list_units()["shop"] for host in (w1, w2)] == before
+
+        w3.open_gate("front")
+        output.result()
+
+    wait_for(lambda: site.list_pages("w3") == {"two w1", "two w2"}, "both instances get requests")

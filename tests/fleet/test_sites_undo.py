@@ -3,14 +3,17 @@
 import json
 
 import pytest
-from fixture.balanced import BalancedSite
+from fixture.balanced import BalancedSite, to_gate
 from fixture.fleet import write_private
 from fixture.processes import wait_for
-from fixture.sites import FAILED, UNIT, read_tree
+from fixture.sites import FAILED, MISTAKE, UNIT, read_tree
 
 HOSTS = ["w1", "w2"]
 FAILS_ON_W2 = "test {{ inventory_hostname }} != w2"
 OLD_ANNOUNCER = "/etc/etcd/announce.d/web.conf"
+
+# After the third start of the unit, only the third probe passes.
+SLOW_HEALTH = "test $(wc -l </run/loaded) -lt 3 || { echo >>/run/probes; test $(wc -l </run/probes) -ge 3; }"
 
 
 @pytest.fixture
@@ -106,3 +109,102 @@ def test_a_health_command_that_is_too_slow_for_the_announcer_withdraws_nothing(s
     site.write_service("web", {}, restart="web", health="sleep 5", **{"health-timeout": 6})
     assert "3.3 s" in site.ctl("apply", ".", status=FAILED)
     assert site.hosts["w1"].list_units() == before
+
+
+def install_unit(host, command):
+    """Provide the unit `web` as a package would."""
+    (host.root / "etc/systemd/system/web.service").write_text(f"[Service]\nExecStart=/bin/sh -c '{command}; exec sleep infinity'\n")
+
+
+def write_without_unit(site, sources, **settings):
+    site.write_service("web", sources, restart="web", **settings)
+    (site.path / "services/web/files/etc/systemd/system/web.service").unlink()
+
+
+def test_an_undo_restarts_an_adopted_unit_on_one_host_at_a_time(site):
+    w1, w2 = site.hosts.values()
+    for host in (w1, w2):
+        write_private(host.root / "srv/web.conf", "by hand\n")
+        write_private(host.root / "run/health", SLOW_HEALTH)
+        install_unit(host, "cat /srv/web.conf >>/run/loaded")
+        host.run("systemctl", "start", "web")
+
+    # The change fails on a third host, once the service has passed on the other two.
+    site.add_workers(["w3"])
+    site.hosts["w3"].close_gate("late")
+    write_without_unit(site, {"/srv/web.conf": "from git\n"}, overwrite=True, check="grep git /srv/web.conf", health="sh /run/health")
+    site.write_service("late", {"/srv/late": "late\n"}, check=f"{to_gate('late')}; false")
+    site.place(web=HOSTS, late=["w3"])
+    output = site.start_apply(status=FAILED)
+    for host in (w1, w2):
+        wait_for(lambda host=host: host.has_passed("web"), "the service passes")
+    site.hosts["w3"].open_gate("late")
+    assert "was undone" in output.result()
+
+    assert w1.read("/run/loaded") == w2.read("/run/loaded") == "by hand\nfrom git\nby hand\n"
+    assert (w1.root / "run/probes").stat().st_mtime < (w2.root / "run/loaded").stat().st_mtime
+
+
+def test_a_retirement_leaves_the_files_that_the_check_of_a_remaining_unit_needs(site):
+    w1 = site.hosts["w1"]
+    install_unit(w1, "true")
+    site.place(web=["w1"])
+    write_without_unit(site, {"/srv/web.conf": "one\n"}, check="test -e /srv/web.conf")
+    site.apply()
+    pid = w1.list_units()["web"]
+
+    site.place(web=[])
+    site.apply()
+
+    assert w1.list_units() == {"web": pid}
+    assert w1.read("/srv/web.conf") == "one\n"
+    assert w1.read("/etc/systemd/system/etcd-announce@production.web.service") is None
+    wait_for(lambda: "has left /srv/web.conf" in site.ctl("host", "show", "w1"), "the host warns", interval=0.5)
+
+
+def test_a_renamed_service_without_files_keeps_running(site):
+    w1 = site.hosts["w1"]
+    install_unit(w1, "true")
+    site.place(web=["w1"])
+    write_without_unit(site, {}, prepare="echo ran >>/run/prepared")
+    site.apply()
+    pid = w1.list_units()["web"]
+
+    (site.path / "services/web").rename(site.path / "services/www")
+    site.place(www=["w1"])
+    site.apply()
+
+    assert w1.read("/run/prepared") == "ran\n"
+    assert w1.list_units()["web"] == pid
+
+
+def test_an_undo_returns_a_moved_file_to_its_service(site):
+    w1 = site.hosts["w1"]
+    install_unit(w1, "true")
+    site.place(web=["w1"], extra=["w1"])
+    write_without_unit(site, {}, health="sleep 1; ! grep bad /srv/moved", **{"health-timeout": 6})
+    site.write_service("extra", {"/srv/moved": "good\n"})
+    site.apply()
+
+    (site.path / "services/extra/files/srv/moved").unlink()
+    site.write("services/web/files/srv/moved", "bad\n")
+    printed = site.ctl("apply", ".", status=FAILED)
+    assert "was undone" in printed and "also written" not in printed
+    assert w1.read("/srv/moved") == "good\n"
+
+
+def test_a_merge_of_two_services_of_one_unit_takes_two_applies(site):
+    install_unit(site.hosts["w1"], "true")
+    site.place(web=["w1"], extra=["w1"])
+    write_without_unit(site, {})
+    site.write("services/extra/service.yaml", {"restart": "web", "healthy-for": 0})
+    site.apply()
+
+    site.write("services/web/files/srv/web.conf", "one\n")
+    site.place(web=["w1"], extra=[])
+    assert "remove it in a later apply" in site.ctl("plan", ".", status=MISTAKE)
+
+    for hosts in (["w1"], []):
+        site.place(web=["w1"], extra=hosts)
+        site.apply()
+    assert set(site.hosts["w1"].list_units()) == {"web", "etcd-announce@production.web"}

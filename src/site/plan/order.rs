@@ -53,6 +53,37 @@ impl<'a> Transition<'a> {
             .collect()
     }
 
+    /// Returns a note for each service with several instances that restarts without leaving a balancer.
+    pub(super) fn note_unbalanced_restarts(&self) -> Vec<String> {
+        let followed = BTreeSet::from_iter(
+            self.new
+                .services
+                .values()
+                .flat_map(|service| service.list_followed()),
+        );
+        let mut notes = Vec::new();
+
+        for (name, service) in &self.new.services {
+            let has_port = service
+                .hooks
+                .iter()
+                .filter_map(|hook| hook.site.as_ref())
+                .any(|settings| settings.port.is_some());
+            let restarts = self.changes.iter().any(|change| {
+                change.service == *name
+                    && change.effect.action == Action::Change
+                    && change.effect.has_restart()
+            });
+
+            if restarts && has_port && service.hosts.len() > 1 && !followed.contains(name) {
+                notes.push(format!(
+                    "no template uses backends('{name}'), so its hosts may get requests while they restart or fail"
+                ));
+            }
+        }
+        notes
+    }
+
     pub(super) fn list_waits(&self) -> Vec<String> {
         let mut waits = Vec::new();
 

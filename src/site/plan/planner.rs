@@ -84,6 +84,7 @@ pub(crate) fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diag
 
     plan.follows = transition.list_follows();
     plan.waits = transition.list_waits();
+    plan.notes.extend(transition.note_unbalanced_restarts());
     plan.rights = binding::compare_rights(&stored, &bound);
     plan.warnings = findings;
     plan.missing_secrets = merged.missing;

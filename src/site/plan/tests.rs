@@ -304,3 +304,17 @@ fn a_removed_unit_is_stopped_and_an_edited_health_check_is_named() {
     assert_eq!(effect.commands[0].kind.name(), "stop");
     assert_eq!(effect.commands[0].text, "old");
 }
+
+#[test]
+fn a_restart_that_no_balancer_follows_gets_a_note() {
+    let has_note = |fleet: &Fleet| fleet.plan().notes.concat().contains("backends('shop')");
+    let mut fleet = Fleet::new();
+    fleet.edit_site("v1", "v2");
+    assert!(!has_note(&fleet));
+
+    fleet.write("services/edge/files/etc/list.j2", "w1 w2\n");
+    assert!(has_note(&fleet));
+
+    fleet.write("site.yaml", SITE);
+    assert!(!has_note(&fleet));
+}

@@ -101,6 +101,9 @@ impl Comparer {
             if was_absent {
                 return None;
             }
+            if new.is_none() {
+                return Some(describe_pruned(path));
+            }
             return Some(to_change(path, Action::Remove));
         };
 
@@ -160,7 +163,7 @@ pub(super) fn retire(hook: Option<&Hook>) -> Effect {
     let paths = BTreeSet::from_iter(hook.list_dests().filter(|path| !hook.wants_absent(path)));
     effect
         .files
-        .extend(paths.iter().map(|path| to_change(path, Action::Remove)));
+        .extend(paths.iter().map(|path| describe_pruned(path)));
     effect.commands = list_stops(&effect.files);
 
     if let Some(unit) = find_unit(hook) {
@@ -173,6 +176,15 @@ pub(super) fn retire(hook: Option<&Hook>) -> Effect {
             .push(to_command(CommandKind::Reload, unit, Some(IF_RUNNING)));
     }
     effect
+}
+
+/// Describes a path that leaves its service. Only the host has recorded whether it created the path.
+fn describe_pruned(path: &Path) -> FileChange {
+    let mut change = to_change(path, Action::Remove);
+    if !is_announcer_path(path) {
+        change.details.push("unless it was adopted".to_owned());
+    }
+    change
 }
 
 /// Lists the stop of each unit whose file is removed.

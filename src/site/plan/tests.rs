@@ -318,3 +318,27 @@ fn a_restart_that_no_balancer_follows_gets_a_note() {
     fleet.write("site.yaml", SITE);
     assert!(!has_note(&fleet));
 }
+
+#[test]
+fn only_absent_promises_to_remove_an_adopted_file() {
+    let find_details = |fleet: &Fleet| {
+        let changes = fleet.plan().changes.into_iter();
+        let mut files = changes.flat_map(|change| change.effect.files);
+        let page = files.find(|file| file.path.ends_with("page"));
+        page.expect("the page is removed").details
+    };
+
+    let mut fleet = Fleet::new();
+    fleet.edit_site("w1, w2", "w1");
+    assert_eq!(find_details(&fleet), ["unless it was adopted"]);
+
+    fleet.write("site.yaml", SITE);
+    fleet.sources.files.remove(PAGE);
+    assert_eq!(find_details(&fleet), ["unless it was adopted"]);
+
+    fleet.write(
+        SHOP,
+        "restart: shop\nport: 80\nsecrets: [password]\nfiles: {/srv/page: {absent: true}}\n",
+    );
+    assert!(find_details(&fleet).is_empty());
+}

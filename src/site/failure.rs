@@ -119,6 +119,12 @@ impl Origins {
                     line,
                     format!("the service did not come up on {host} with this unit"),
                 ));
+            } else if reason.starts_with(&format!("{dest} differs,")) {
+                found.push(Diagnostic::error(
+                    &origin.file,
+                    origin.line,
+                    format!("{host} has a different {dest}; see etcdctl site diff {host}"),
+                ));
             } else {
                 found.extend(origin.find_mention(dest, &details));
             }

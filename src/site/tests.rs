@@ -330,3 +330,18 @@ fn a_complaint_about_a_line_after_a_loop_has_the_line_of_the_template() {
         assert_eq!(places, [(EDGE, 2), (UPSTREAM, line)]);
     }
 }
+
+#[test]
+fn a_refused_file_gets_the_command_that_shows_the_difference() {
+    let failure = HostFailure {
+        host: "h4",
+        step: "check",
+        reason: "/etc/nginx/conf.d/shop.conf differs, and the site has not written it",
+        output: "",
+    };
+
+    let found = compile_example(&[]).locate_failure("edge", &failure);
+    assert_eq!(found.len(), 1);
+    assert_eq!(found[0].file, UPSTREAM);
+    assert!(found[0].message.ends_with("etcdctl site diff h4"));
+}

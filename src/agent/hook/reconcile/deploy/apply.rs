@@ -163,7 +163,7 @@ pub(crate) enum ApplyError {
     HookCheck(Outcome),
     /// A site would replace a file that no hook has written. `diff` may contain secrets.
     #[error(
-        "{path} differs, and the site has not written it; see `etcdctl site diff`, or set `overwrite: true`"
+        "{path} differs, and the site has not written it; see `etcdctl site diff HOST`, or set `overwrite: true`"
     )]
     Foreign { path: PathBuf, diff: String },
     #[error("prepare {0}; no file was replaced")]

@@ -1,6 +1,6 @@
 //! `etcdctl status SITE`: prints the view of a site's services.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use super::comparison::check_cluster;
@@ -88,9 +88,14 @@ fn format_view(site: &str, view: &ServiceView) -> String {
 
     let rows = Vec::from_iter(view.services.iter().map(to_row));
     let mut text = table::aligned(["SERVICE", "STATE", "HEALTHY", "APPLIED", "HOSTS"], &rows);
+    let mut printed = BTreeSet::new();
     for finding in &view.findings {
+        // During a rollback, the failed host and the undone change have the same output.
+        let output = finding.output.as_deref().unwrap_or_default();
+        let is_new = printed.insert((&finding.services, output));
+
         text.push('\n');
-        for line in list_lines(finding) {
+        for line in list_lines(finding, if is_new { output } else { "" }) {
             text += &to_line(&line);
             text.push('\n');
         }
@@ -135,10 +140,10 @@ fn format_hosts(service: &ListedService) -> String {
     Vec::from_iter(groups).join("; ")
 }
 
-fn list_lines(finding: &Finding) -> Vec<String> {
+fn list_lines(finding: &Finding, output: &str) -> Vec<String> {
     let mut lines = vec![format!("{}: {}", finding.services.join(", "), finding.text)];
 
-    let output = Vec::from_iter(finding.output.as_deref().unwrap_or_default().lines());
+    let output = Vec::from_iter(output.lines());
     let omitted = output.len().saturating_sub(OUTPUT_LINES_MAX);
     if omitted > 0 {
         lines.push("  | ...".to_owned());
@@ -149,4 +154,38 @@ fn list_lines(finding: &Finding) -> Vec<String> {
         lines.push(format!("  {}: {}", advice.purpose, advice.command));
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_output_is_printed_once_for_each_service() {
+        let service = ListedService {
+            name: "shop".to_owned(),
+            site: None,
+            state: "degraded".to_owned(),
+            level: Level::Problem,
+            healthy: 1,
+            expected: 2,
+            applied: None,
+            hosts: Vec::new(),
+        };
+        let findings = ["shop", "shop", "edge"].map(|name| Finding {
+            services: vec![name.to_owned()],
+            level: Level::Problem,
+            text: "h2 has failed".to_owned(),
+            output: Some("disk full".to_owned()),
+            advice: Vec::new(),
+        });
+        let view = ServiceView {
+            services: vec![service],
+            findings: findings.into(),
+        };
+
+        let text = format_view("live", &view);
+        assert_eq!(text.matches("h2 has failed").count(), 3);
+        assert_eq!(text.matches("disk full").count(), 2);
+    }
 }

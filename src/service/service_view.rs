@@ -16,7 +16,7 @@ use crate::fleet::history::HistoryQuery;
 use crate::fleet::report::table::HeardReport;
 use crate::fleet::report::{Item, Level, NOT_RUNNING};
 use crate::fleet::rollout::coordinator::{ChangeHistory, FleetHooks, HookReports, KeyChange};
-use crate::fleet::rollout::state::{FleetState, Participant};
+use crate::fleet::rollout::state::{FleetState, FollowerName, Participant};
 use crate::fleet::rollout::{
     Cause, Group, HookStage, KeyScope, Overview, Phase, name_service, to_service_keys,
 };
@@ -355,6 +355,9 @@ impl Survey<'_> {
             reason: result.reason,
             applied: known.applied_index(),
             is_stuck_balancer: false,
+            awaited_balancer: self
+                .find_postponement(host, group)
+                .map(|balancer| balancer.host.clone()),
             output: None,
         };
 
@@ -369,6 +372,7 @@ impl Survey<'_> {
         if let Some(fault) = self.find_load_fault(host, group) {
             hook.stage = HookStage::Unable;
             hook.reason = Some(fault);
+            hook.awaited_balancer = None;
         } else if hook.stage == HookStage::Removed && group.to_site().is_some() {
             hook.stage = HookStage::Waiting;
         } else if hook.stage == HookStage::Applied && result.phase == Some(Phase::Changing) {
@@ -407,19 +411,29 @@ impl Survey<'_> {
         }
     }
 
+    /// Returns the balancer because of which a hook has postponed its turn, and waits for a retry.
+    fn find_postponement(&self, host: &str, group: &Group) -> Option<&FollowerName> {
+        let report = self.hooks.hosts.get(host)?;
+        let progress = &report.hooks.get(group)?.progress;
+        let balancer = progress.postponed_by.as_ref()?;
+
+        let is_away = report.is_silent || self.state.has_drain(host, Cause::Operator);
+        if is_away || progress.inability.is_none() {
+            return None;
+        }
+        Some(balancer)
+    }
+
     /// Returns whether a host has postponed its turn because of this balancer. That host announces
     /// itself again, so the balancer's old list is correct, and it reports no fault until the retry.
     fn has_postponed_turn(&self, host: &str, hook: &str) -> bool {
-        let blame = format!("the hook {hook} on {host} is failing");
-        let hosts = self
-            .overview
-            .rollouts
-            .iter()
-            .flat_map(|rollout| &rollout.hosts);
-        hosts
-            .filter(|waiting| !waiting.is_drained && !self.state.is_silent(&waiting.name))
-            .filter_map(|waiting| waiting.reason.as_deref())
-            .any(|reason| reason.contains(blame.as_str()))
+        self.overview.rollouts.iter().any(|rollout| {
+            rollout
+                .hosts
+                .iter()
+                .filter_map(|backend| self.find_postponement(&backend.name, &rollout.group))
+                .any(|balancer| balancer.host == host && balancer.hook == hook)
+        })
     }
 
     fn add_hook_report(&self, hook: &mut HookState, host: &str, item: &Item) {

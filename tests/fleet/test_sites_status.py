@@ -183,7 +183,8 @@ def test_a_stuck_balancer(site, page):
     (site.hosts["w2"].root / "run/units/shop.service").write_text("")
     wait_for_status(site, "shop healthy 2/2", "edge healthy 1/1", status=0)
     write_by_hand(site, "second")
-    screen = wait_for_status(site, "cannot withdraw shop@w", "edge stuck 1/1", "repaired: check: exit 1", BALANCER_ERROR)
+    texts = "cannot take its turn until the balancer on lb is repaired", "repaired: check: exit 1", BALANCER_ERROR
+    screen = wait_for_status(site, "shop stuck 2/2", "edge stuck 1/1", *texts)
     assert list_commands(screen)[0] == "etcdctl host show lb"
     fault.unlink()
 

@@ -167,6 +167,11 @@ pub(super) fn bound_progress(progress: &mut HookProgress) {
     {
         clean(text, NAME_BYTES_MAX);
     }
+
+    if let Some(follower) = &mut progress.postponed_by {
+        clean(&mut follower.host, NAME_BYTES_MAX);
+        clean(&mut follower.hook, NAME_BYTES_MAX);
+    }
 }
 
 impl FollowerProgress {

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::order::HookOrder;
 use super::scope::KeyScope;
+use super::state::FollowerName;
 
 /// The name that stands for all hooks that did not fit into a host's report.
 pub(crate) const UNREPORTED: &str = "(unreported)";
@@ -39,6 +40,9 @@ pub(crate) struct HookProgress {
     /// The problem, such as a missing permission, that keeps the hook from attempting any change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) inability: Option<String>,
+    /// The failing hook, such as a load balancer's, because of which the last attempt was postponed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) postponed_by: Option<FollowerName>,
     /// Whether the hook file or a local template has changed since the hook last succeeded.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) is_edited: bool,

@@ -58,6 +58,8 @@ pub(crate) struct HookState {
     pub(crate) applied: u64,
     /// Whether the hook is a balancer that cannot update its backends.
     pub(crate) is_stuck_balancer: bool,
+    /// The host of the failing balancer because of which the hook has postponed its turn.
+    pub(crate) awaited_balancer: Option<String>,
     pub(crate) output: Option<String>,
 }
 
@@ -159,7 +161,7 @@ impl HostFacts {
     pub(super) fn rate_hook(&self) -> Option<Condition> {
         let hook = self.hook.as_ref()?;
         Some(match hook.stage {
-            _ if hook.is_stuck_balancer => Condition::Stuck,
+            _ if hook.is_stuck_balancer || hook.awaited_balancer.is_some() => Condition::Stuck,
             HookStage::Failed | HookStage::Unable | HookStage::RollingBack => Condition::Failed,
             _ if self.is_leaving => Condition::Leaving,
             HookStage::Applied => Condition::Applied,

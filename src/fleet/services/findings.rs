@@ -40,7 +40,11 @@ pub(super) fn list_findings(service: &ServiceFacts) -> Vec<(Topic, Finding)> {
     }
 
     for (name, host) in &service.hosts {
-        let topic = if host.rate() == Condition::Stuck {
+        let is_stuck_balancer = host
+            .hook
+            .as_ref()
+            .is_some_and(|hook| hook.is_stuck_balancer);
+        let topic = if is_stuck_balancer {
             Topic::Balancer
         } else {
             Topic::Host
@@ -190,6 +194,14 @@ fn explain_hook(
     hook: &HookState,
     condition: Condition,
 ) -> Option<Finding> {
+    if let Some(balancer) = &hook.awaited_balancer
+        && !hook.is_stuck_balancer
+    {
+        let text =
+            format!("{name} cannot take its turn until the balancer on {balancer} is repaired");
+        return Some(Finding::new(Level::Problem, text).advise_details(balancer));
+    }
+
     let mut halts = service
         .rollouts
         .iter()

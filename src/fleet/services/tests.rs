@@ -28,6 +28,7 @@ fn hook(stage: HookStage, applied: u64) -> HookState {
         reason: None,
         applied,
         is_stuck_balancer: false,
+        awaited_balancer: None,
         output: None,
     }
 }
@@ -123,6 +124,22 @@ fn health_needs_a_current_report_a_passing_check_and_the_key() {
     ] {
         assert_eq!(to_row(service), expected);
     }
+}
+
+#[test]
+fn a_backend_that_a_balancer_holds_up_points_to_that_balancer() {
+    let service = shop(|host| {
+        host.hook = Some(HookState {
+            awaited_balancer: Some("lb".to_owned()),
+            ..hook(HookStage::Unable, 11)
+        });
+    });
+
+    assert_eq!(to_row(service.clone()), "stuck 2/2 stuck");
+    assert_eq!(
+        list_commands(&summarize(&[service])),
+        ["etcdctl host show lb"]
+    );
 }
 
 #[test]

@@ -331,6 +331,10 @@ impl Attempt {
                 TurnAction::Replace => return Ok(()),
                 TurnAction::End(end) => {
                     activation.process.terminate().await;
+                    if matches!(end, TurnEnd::Postponed(_)) {
+                        self.recovery.postponed_by =
+                            activation.observer.find_failing_follower().await;
+                    }
                     return self.conclude(end, activation.failure.take());
                 }
                 TurnAction::Confirm => {

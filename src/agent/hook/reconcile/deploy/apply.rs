@@ -33,6 +33,7 @@ use crate::agent::hook::user::UserError;
 use crate::agent::hook::{PrintLine, elsewhere};
 use crate::agent::rollout::turn::Loss;
 use crate::client::Client;
+use crate::fleet::rollout::state::FollowerName;
 
 /// The context that a hook needs to apply a change on this host: its settings, client and state
 /// file.
@@ -69,6 +70,8 @@ pub(crate) struct TrialRecovery {
     /// the handles first, so that it has room even on a full disk.
     pub(crate) replaced: Vec<File>,
     pub(crate) withheld: Withheld,
+    /// The failing hook that has postponed this attempt, because it did not confirm a withdrawal.
+    pub(crate) postponed_by: Option<FollowerName>,
 }
 
 /// The services that the hook is keeping unannounced.

@@ -20,6 +20,7 @@ use crate::agent::unit::UnitState;
 use crate::client::report::read_own_report;
 use crate::client::{Client, Fault};
 use crate::fleet::report::{ANNOUNCED, CUT_OFF, Item, NOT_RUNNING, STOPPING, StopCause, UNKNOWN};
+use crate::fleet::rollout::state::FollowerName;
 
 /// The pause between the linearizable reads that check whether the cluster is reachable.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -95,6 +96,22 @@ impl Observer {
         report
             .map(|report| report.items.services)
             .unwrap_or_default()
+    }
+
+    /// Returns a failing hook, such as a load balancer's, for which an observed service is waiting.
+    pub(crate) async fn find_failing_follower(&self) -> Option<FollowerName> {
+        let announcers = self.read_announcers().await;
+        let follower = self
+            .services
+            .iter()
+            .flat_map(|service| service.select(&announcers))
+            .filter_map(|item| item.announcer.as_ref()?.waits_for.clone())
+            .find(|follower| follower.is_failing)?;
+
+        Some(FollowerName {
+            host: follower.host,
+            hook: follower.hook,
+        })
     }
 
     /// Records the state of each systemd unit, as the baseline for detecting restarts and crashes.

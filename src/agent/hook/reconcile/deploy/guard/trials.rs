@@ -19,6 +19,9 @@ impl Guard {
             TrialKind::Recreate => self.recreate(trial).await,
             TrialKind::Restart => self.restart(trial).await,
         }
+
+        let follower = self.attempt.recovery.postponed_by.take();
+        self.update_progress(|progress| progress.postponed_by = follower);
     }
 
     async fn apply(&mut self, trial: &mut Trial) {

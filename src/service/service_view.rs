@@ -12,10 +12,10 @@ use super::rollout_rights::{
 };
 use crate::access::Principal;
 use crate::api::Api;
-use crate::fleet::history::HistoryQuery;
+use crate::fleet::history::HistoryEntry;
 use crate::fleet::report::table::HeardReport;
 use crate::fleet::report::{Item, Level, NOT_RUNNING};
-use crate::fleet::rollout::coordinator::{ChangeHistory, FleetHooks, HookReports, KeyChange};
+use crate::fleet::rollout::coordinator::{FleetHooks, HookReports, KeyChange};
 use crate::fleet::rollout::state::{FleetState, FollowerName, Participant};
 use crate::fleet::rollout::{
     Cause, Group, HookStage, KeyScope, Overview, Phase, name_service, to_service_keys,
@@ -231,30 +231,10 @@ impl Survey<'_> {
 
     /// Lists all changes of keys, newest first, with the facts of those that the caller may read.
     fn list_changes(&self) -> Vec<(KeyChange, Option<ChangeFacts>)> {
-        let query = HistoryQuery {
-            limit: Some(usize::MAX),
-            ..HistoryQuery::default()
-        };
-        let page = self.store.read_history(self.caller, &query, self.hides_v2);
-        let entries = BTreeMap::from_iter(page.changes.iter().map(|entry| (entry.id, entry)));
-
-        let mut changes = Vec::new();
-        for change in self
+        let mut changes = self
             .store
-            .list_changes(0)
-            .filter(|change| !change.is_legacy)
-        {
-            let facts = entries.get(&change.id).map(|entry| ChangeFacts {
-                version: Version {
-                    change: change.id,
-                    commit: split_commit(entry).1.map(shorten_commit),
-                },
-                since: change.since,
-                undoes: change.undoes,
-                is_partial: entry.is_partial,
-            });
-            changes.push((change, facts));
-        }
+            .describe_changes(self.caller, self.hides_v2, describe_change);
+        changes.retain(|(change, _)| !change.is_legacy);
         changes
     }
 
@@ -514,6 +494,18 @@ impl Survey<'_> {
                 Some(_) | None => String::new(),
             },
         }
+    }
+}
+
+fn describe_change(change: &KeyChange, entry: &HistoryEntry) -> ChangeFacts {
+    ChangeFacts {
+        version: Version {
+            change: change.id,
+            commit: split_commit(entry).1.map(shorten_commit),
+        },
+        since: change.since,
+        undoes: change.undoes,
+        is_partial: entry.is_partial,
     }
 }
 

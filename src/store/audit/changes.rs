@@ -20,7 +20,10 @@ use crate::store::{Event, Interest, Path, SCAN_MAX, Store};
 
 impl ChangeHistory for Store {
     fn list_changes(&self, after: u64) -> Box<dyn Iterator<Item = KeyChange> + '_> {
-        Box::new(self.list_key_records(after).map(to_change))
+        Box::new(
+            self.list_key_records(after)
+                .map(|record| to_change(&record)),
+        )
     }
 
     fn find_change(&self, id: u64) -> Option<KeyChange> {
@@ -28,7 +31,7 @@ impl ChangeHistory for Store {
             .audit
             .find(id)
             .filter(|record| record.class == RecordClass::Keys)?;
-        Some(to_change(record))
+        Some(to_change(&record))
     }
 
     fn has_untracked_change(&self, scope: &KeyScope, after: u64) -> bool {
@@ -197,7 +200,7 @@ impl Store {
     }
 }
 
-fn to_change(record: AuditRecord) -> KeyChange {
+pub(super) fn to_change(record: &AuditRecord) -> KeyChange {
     let estimated_writes = match record.api {
         Api::V2 => record.keys.len() as u64,
         Api::V3 => 1,
@@ -228,7 +231,7 @@ fn to_change(record: AuditRecord) -> KeyChange {
         is_write: !record.is_apply() && record.undoes.is_none(),
         undo_on_failure: record.undo_as.is_some(),
         undoes: record.undoes,
-        first: record.first,
+        first: record.first.clone(),
         keys: keys.collect(),
     }
 }

@@ -3,6 +3,7 @@
 
 use jiff::Timestamp;
 
+use super::changes::to_change;
 use super::codec::decode_record;
 use super::keys::KeyRights;
 use super::prefixes::{is_at_or_below, to_shown};
@@ -12,6 +13,7 @@ use crate::access::{Author, Principal};
 use crate::api::Api;
 use crate::fleet::history::{HistoryEntry, HistoryPage, HistoryQuery, TrackedPrefix};
 use crate::fleet::rollout::Restart;
+use crate::fleet::rollout::coordinator::KeyChange;
 use crate::store::{Path, Store};
 
 const DEFAULT_LIMIT: usize = 100;
@@ -43,12 +45,10 @@ impl Store {
         let is_root = self.is_administrator(caller);
         let apis = [Api::V2, Api::V3];
         let rights = apis.map(|api| {
-            // Never hide v2 keys from root, who can read them in a backup anyway.
-            let is_hidden = hides_v2 && api == Api::V2 && !is_root;
-            if is_hidden || query.api.is_some_and(|only| only != api) {
+            if query.api.is_some_and(|only| only != api) {
                 return KeyRights::Nothing;
             }
-            self.rights_in(api, caller)
+            self.find_history_rights(api, caller, hides_v2)
         });
 
         let key = query.key.as_deref().map(|key| key.trim_end_matches('/'));
@@ -130,6 +130,39 @@ impl Store {
             tracked,
             caller: String::new(),
         }
+    }
+
+    /// Lists all changes of keys, newest first. Each comes with the result of `describe` for its
+    /// entry, if the caller may read that. The entries have no values or outcomes.
+    pub(crate) fn describe_changes<T>(
+        &self,
+        caller: &Principal,
+        hides_v2: bool,
+        describe: impl Fn(&KeyChange, &HistoryEntry) -> T,
+    ) -> Vec<(KeyChange, Option<T>)> {
+        let rights = [Api::V2, Api::V3].map(|api| self.find_history_rights(api, caller, hides_v2));
+
+        let mut changes = Vec::new();
+        for record in self.list_key_records(0) {
+            let change = to_change(&record);
+            let readable = redact(record, &rights[change.api as usize], None);
+            let description = readable.map(|record| describe(&change, &to_entry(record, false)));
+            changes.push((change, description));
+        }
+        changes
+    }
+
+    fn find_history_rights<'a>(
+        &'a self,
+        api: Api,
+        caller: &'a Principal,
+        hides_v2: bool,
+    ) -> KeyRights<'a> {
+        // Never hide v2 keys from root, who can read them in a backup anyway.
+        if hides_v2 && api == Api::V2 && !self.is_administrator(caller) {
+            return KeyRights::Nothing;
+        }
+        self.rights_in(api, caller)
     }
 
     /// Lists all secret keys and prefixes, without a trailing slash.

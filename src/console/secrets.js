@@ -13,8 +13,24 @@ const TIMEOUT = 10_000;
 /** @type {{v2: string[], v3: string[]} | null} The secret keys and prefixes. Null masks all values. */
 let marks = null;
 
-/** Reads which keys are secret. Call it between reading values and showing them, because a write can add a mark. */
-export async function readSecretMarks() {
+let lastRequest = Promise.resolve();
+
+/** Whether the last request has yet to be sent, so that further callers can share it. */
+let isQueued = false;
+
+/**
+ * Reads which keys are secret. Call it between reading values and showing them, because a write can add a mark.
+ *
+ * One request runs at a time. Otherwise, a late response could remove a new mark, or let an old value replace a new one.
+ */
+export function readSecretMarks() {
+  if (!isQueued) lastRequest = lastRequest.then(requestMarks);
+  isQueued = true;
+  return lastRequest;
+}
+
+async function requestMarks() {
+  isQueued = false;
   try {
     const { v2, v3 } = await (await send('secrets', { signal: AbortSignal.timeout(TIMEOUT) })).json();
     marks = { v2, v3: v3.map(fromText) };

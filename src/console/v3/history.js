@@ -30,6 +30,8 @@ export class History {
   #end = 'more';
   /** The revision up to which the entries are complete; 0 while there are none. */
   #revision = 0n;
+  /** The revision up to which entries were last requested. */
+  #wanted = 0n;
   #length = PAGE;
   #reading = new AbortController();
   #isReading = false;
@@ -58,10 +60,11 @@ export class History {
   }
 
   /**
-   * Reads the missing entries up to a revision, unless an earlier call still does.
+   * Reads the missing entries up to a revision. Calls that arrive meanwhile lead to one more read.
    * @param {bigint} revision
    */
   async load(revision) {
+    this.#wanted = revision;
     if (this.#isReading) return;
     this.#isReading = true;
     const { signal } = this.#reading;
@@ -72,7 +75,10 @@ export class History {
     } catch (error) {
       if (!signal.aborted) setText(part('history-note'), `The history cannot be read: ${messageOf(error)}`);
     }
-    if (!signal.aborted) this.#isReading = false;
+    if (signal.aborted) return;
+
+    this.#isReading = false;
+    if (this.#wanted > revision) this.load(this.#wanted);
   }
 
   /** @type {(revision: bigint, signal: AbortSignal) => Promise<void>} */

@@ -116,7 +116,12 @@ impl HookStatus {
             progress.inability = Some(condition.name().to_owned());
         } else if self.has_lost_keys(now) {
             progress.inability.clone_from(&self.cut_off_by);
+        } else {
+            return Some(progress);
         }
+
+        // The hook's own fault now keeps it from a retry, whatever postponed its last attempt.
+        progress.postponed_by = None;
         Some(progress)
     }
 

@@ -125,4 +125,8 @@ END
   print_failure 4 host_run h5 etcdctl ls /services/production.shop >/dev/null
   shop_check_no_outage
   ! grep -m 1 staged "$(site_requests)" || fail "staging has served a request of production"
+
+  # Later scenarios expect the guide's four hosts.
+  host_end h5
+  shop_run 'etcdctl host forget h5' >/dev/null
 }

@@ -84,13 +84,23 @@ pub(in crate::ctl) fn shorten(mut command: Command) -> Command {
     let (examples, mut notes): (Vec<&str>, Vec<&str>) =
         paragraphs.partition(|text| text.starts_with("Example"));
     notes.push(GLOBAL_NOTE);
+    let notes = notes.join("\n\n");
+
+    // Move a long description below the flags, or it would push the example off the screen.
+    let description = command.get_long_about().map(ToString::to_string);
+    let description = description.unwrap_or_default();
+    if let Some((summary, details)) = description.split_once("\n\n") {
+        command = command
+            .long_about(summary.to_owned())
+            .after_long_help(format!("{}\n\n{notes}", details.trim_end()));
+    }
 
     if !examples.is_empty() {
         command = command.before_help(examples.join("\n\n"));
     }
     command
         .help_template(COMMAND_TEMPLATE)
-        .after_help(notes.join("\n\n"))
+        .after_help(notes)
         .mut_args(|flag| {
             if flag.get_help_heading() == Some(global::HEADING) {
                 flag.hide(true)
@@ -99,4 +109,21 @@ pub(in crate::ctl) fn shorten(mut command: Command) -> Command {
             }
         })
         .mut_subcommands(shorten)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_example_comes_before_a_long_description() {
+        let command = Command::new("run")
+            .long_about("Summary.\n\nDetails.")
+            .after_help("Example: run\n\nNote.");
+        let help = shorten(command).render_long_help().to_string();
+
+        let parts = ["Summary.", "Example: run", "Details.", "Note.", GLOBAL_NOTE];
+        let positions = parts.map(|part| help.find(part).expect(part));
+        assert!(positions.is_sorted(), "{help}");
+    }
 }

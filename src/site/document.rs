@@ -67,6 +67,29 @@ impl Document {
         Some(document)
     }
 
+    /// Parses only the top-level settings `names`, even if another one has a syntax error. It checks no value.
+    /// Returns `None` if they are unreadable or ambiguous.
+    pub(super) fn read_part(sources: &Sources, file: &str, names: &[&str]) -> Option<Self> {
+        let text = sources.files.get(file)?.to_lossy_text();
+        let (mut root, tags) = read_strictly(&text)
+            .or_else(|_| read_strictly(&extract_settings(&text, names)))
+            .ok()?;
+
+        if let Value::Map(pairs) = &mut root.value {
+            pairs.retain(|(key, _)| key.scalar().is_some_and(|name| names.contains(&name)));
+        }
+        if root.find_duplicate().is_some() {
+            return None;
+        }
+        Some(Self {
+            file: file.to_owned(),
+            text,
+            root,
+            tags,
+            allows_templates: false,
+        })
+    }
+
     pub(super) fn is_template(&self, node: &Node) -> bool {
         self.allows_templates
             && node.scalar().is_some_and(has_template)
@@ -188,6 +211,24 @@ pub(super) fn read_names(section: &Node, name: &str) -> Names {
 /// Returns the entries of the mapping setting `name`.
 pub(super) fn read_pairs<'n>(section: &'n Node, name: &str) -> &'n [(Node, Node)] {
     section.get(name).map(Node::pairs).unwrap_or_default()
+}
+
+/// Returns the lines of the top-level settings `names`, judging only by indentation.
+fn extract_settings(text: &str, names: &[&str]) -> String {
+    let mut lines = Vec::new();
+    let mut is_wanted = false;
+    for line in text.lines() {
+        let continues_setting = line.is_empty() || line.starts_with([' ', '\t', '#', '}']);
+        if !continues_setting {
+            is_wanted = line
+                .split_once(':')
+                .is_some_and(|(name, _)| names.contains(&name));
+        }
+        if is_wanted {
+            lines.push(line);
+        }
+    }
+    lines.join("\n")
 }
 
 fn describe(node: &Node) -> String {

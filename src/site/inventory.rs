@@ -106,6 +106,24 @@ impl Inventory {
         inventory
     }
 
+    /// Returns a header without hosts and roles, if the site's name and members are valid.
+    pub(super) fn read_without_groups(sources: &Sources) -> Option<Header> {
+        let document = Document::read_part(sources, &sources.site_file, &["name", "members"])?;
+        let mut findings = Findings::default();
+        let mut inventory = Self::default();
+
+        let name = document.root.get("name")?;
+        document.check_literal("`name`", name, Kind::Name, &mut findings);
+        inventory.read_members(&document, &mut findings);
+        if findings.check().is_err() || inventory.header.members.is_empty() {
+            return None;
+        }
+        Some(Header {
+            name: name.scalar()?.to_owned(),
+            ..inventory.header
+        })
+    }
+
     /// Reads the other site files of the directory. Their mistakes are only warnings, which explain why
     /// a host or a service of theirs may count as unknown.
     pub(super) fn read_others(sources: &Sources, findings: &mut Findings) -> Vec<Self> {

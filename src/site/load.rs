@@ -75,7 +75,7 @@ pub(crate) fn load(site_file: &Path) -> Result<Sources, Vec<Diagnostic>> {
     Ok(loader.sources)
 }
 
-/// Reads only the site file, so that a mistake in a service does not prevent a login or an undo.
+/// Reads only the site file, so that a mistake in a service does not prevent a login.
 pub(crate) fn read_header(site_file: &Path) -> Result<Header, Vec<Diagnostic>> {
     let (root, name) = split(site_file)?;
     let mut loader = Loader::new(&root, &name);
@@ -84,6 +84,18 @@ pub(crate) fn read_header(site_file: &Path) -> Result<Header, Vec<Diagnostic>> {
     let inventory = Inventory::read(&loader.sources, &name, &mut loader.findings);
     loader.findings.check()?;
     Ok(inventory.header)
+}
+
+/// Reads only the site's name and members, so that no other mistake prevents an undo or hides the status.
+pub(crate) fn read_name_and_members(site_file: &Path) -> Result<Header, Vec<Diagnostic>> {
+    let (root, name) = split(site_file)?;
+    let loader = Loader::new(&root, &name);
+    if let Some(header) = Inventory::read_without_groups(&loader.sources) {
+        return Ok(header);
+    }
+
+    // Let the reader of the whole file describe the mistake.
+    read_header(site_file)
 }
 
 /// Returns the canonical directory of a site file, and the file's name.
@@ -278,6 +290,36 @@ mod tests {
         symlink("../../../../private", files.join("bad"))?;
         let errors = load(&root.join(SITE_FILE)).expect_err("the link is refused");
         assert_eq!(errors[0].file, "services/a/files/bad");
+        Ok(())
+    }
+
+    #[test]
+    fn only_the_name_and_the_members_must_be_valid_to_connect() -> io::Result<()> {
+        let root = tempfile::tempdir()?;
+        let path = root.path().join(SITE_FILE);
+        let head = "name: live\nmembers:\n# The first rack.\n  h1: 10.0.0.1\n";
+
+        for (rest, can_connect) in [
+            ("groups: {web: {host: [h2]}}\n", true),
+            ("groups: {web: {}, web: {}}\n", true),
+            ("groups:\n  web: {hosts: [h2}\n", true),
+            ("groups:\n<<<<<<< HEAD\n  a: {}\n=======\n>>>>>>> b\n", true),
+            ("gruops: {}\n", true),
+            ("name: other\ngroups: [\n", false),
+            ("members: {h2: 10.0.0.2}\ngroups: {}\n", false),
+        ] {
+            for text in [format!("{head}{rest}"), format!("{rest}{head}")] {
+                fs::write(&path, &text)?;
+                assert!(read_header(&path).is_err(), "{text}");
+
+                let header = read_name_and_members(&path);
+                assert_eq!(header.is_ok(), can_connect, "{text}");
+                if let Ok(header) = header {
+                    assert_eq!(header.name, "live");
+                    assert_eq!(header.members["h1"], "10.0.0.1");
+                }
+            }
+        }
         Ok(())
     }
 

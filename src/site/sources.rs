@@ -25,6 +25,14 @@ pub(crate) struct SourceFile {
     pub(crate) is_executable: bool,
 }
 
+impl SourceFile {
+    /// Decodes the file, with replacement characters if its encoding is invalid.
+    pub(super) fn to_lossy_text(&self) -> String {
+        user_file::decode(self.bytes.clone())
+            .unwrap_or_else(|_| String::from_utf8_lossy(&self.bytes).into_owned())
+    }
+}
+
 impl Sources {
     /// Returns the paths of the files below `directory`, relative to it.
     pub(super) fn list_below(&self, directory: &str) -> Vec<&str> {

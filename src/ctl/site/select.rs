@@ -8,7 +8,7 @@ use super::credentials::connect_options;
 use super::locate::find_site;
 use crate::ctl::policy::{Policy, SocketUse};
 use crate::ctl::{Exit, GlobalOptions};
-use crate::site::{find_site_file, read_header};
+use crate::site::{find_site_file, read_name_and_members};
 
 /// The commands whose arguments name a site's services or changes. They must never reach another
 /// cluster by default.
@@ -43,13 +43,15 @@ pub(in crate::ctl) fn select_cluster(
     // Ignore a site.yaml that merely lies around, such as an Ansible playbook.
     let is_required =
         is_explicit || (SITE_VERBS.contains(&verb) && file.with_file_name("services").is_dir());
-    let connected = read_header(&file).map_err(Exit::from).and_then(|header| {
-        let options = connect_options(&global, &header)?;
-        Ok(GlobalOptions {
-            site: Some(header.name),
-            ..options
-        })
-    });
+    let connected = read_name_and_members(&file)
+        .map_err(Exit::from)
+        .and_then(|header| {
+            let options = connect_options(&global, &header)?;
+            Ok(GlobalOptions {
+                site: Some(header.name),
+                ..options
+            })
+        });
     match connected {
         Err(_) if !is_required => Ok(global),
         result => result,

@@ -13,7 +13,7 @@ use crate::ctl::{Exit, GlobalOptions, Output};
 use crate::fleet::report::Level;
 use crate::fleet::rollout::advice::quote;
 use crate::fleet::services::view::{Finding, ListedService, ServiceView, Version};
-use crate::site::{Header, read_header};
+use crate::site::{Header, read_name_and_members};
 
 /// The number of lines that are printed from the end of a failed step's output.
 const OUTPUT_LINES_MAX: usize = 12;
@@ -39,7 +39,7 @@ impl SiteScreen {
         };
 
         Ok(Self {
-            header: read_header(&file)?,
+            header: read_name_and_members(&file)?,
             program,
         })
     }

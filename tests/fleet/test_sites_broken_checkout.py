@@ -1,0 +1,25 @@
+"""The commands for an incident work while the site file is half edited. Needs root."""
+
+import re
+
+from fixture.sites import MISTAKE, SiteFleet
+
+
+def test_a_mistake_in_the_groups_prevents_no_undo(programs, processes):
+    site = SiteFleet(programs, processes)
+    site.start_site(["w1"])
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}})
+    for text in "one\n", "two\n":
+        site.write_service("web", {"/srv/web.conf": text})
+        site.apply()
+    history = site.ctl("history", "web")
+    change = max(re.findall(r"^ *(\d+) ", history, re.MULTILINE), key=int)
+
+    for group in "{host: [w1]}", "{hosts: [w1}":
+        site.write("site.yaml", f"name: production\nmembers: {site.members}\ngroups:\n  web: {group}\n")
+        assert "site.yaml:4: error" in site.ctl("apply", ".", status=MISTAKE)
+        assert re.search(rf"^ *{change} ", site.ctl("history", "web"), re.MULTILINE)
+        assert "web" in site.ctl("status", ".")
+
+    site.ctl("undo", change, "--wait")
+    assert site.hosts["w1"].read("/srv/web.conf") == "one\n"

@@ -69,7 +69,7 @@ pub(crate) fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     let services = read_services(sources, &mut findings);
     findings.check()?;
 
-    let others = Inventory::read_others(sources, &mut findings);
+    let others = Inventory::read_others(sources);
     let variables = Variables::read(sources, &inventory, &others, &mut findings);
     check_names(&inventory, &others, &services, &mut findings);
     findings.check()?;
@@ -154,7 +154,10 @@ fn check_listed(
     for (name, service) in services {
         let sites = others.iter().chain([inventory]);
         let mut groups = sites.flat_map(|site| site.groups.values());
-        if !groups.any(|group| group.services.contains_key(*name)) {
+        let may_be_listed = others
+            .iter()
+            .any(|site| site.possible_names.contains(*name));
+        if !may_be_listed && !groups.any(|group| group.services.contains_key(*name)) {
             let message = format!(
                 "no group has {name} in its `services`; add it to one, which may have `hosts: []`, or delete services/{name}"
             );

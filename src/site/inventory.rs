@@ -45,6 +45,8 @@ pub(super) struct Inventory {
     pub(super) lines: Names,
     /// The named hosts, in the order of their first mention.
     pub(super) host_order: Vec<String>,
+    /// The words of another site's invalid file. Each may be the name of a host, a group or a service.
+    pub(super) possible_names: BTreeSet<String>,
     /// The groups, in the order of the file.
     group_order: Vec<String>,
 }
@@ -124,27 +126,25 @@ impl Inventory {
         })
     }
 
-    /// Reads the other site files of the directory. Their mistakes are only warnings, which explain why
-    /// a host or a service of theirs may count as unknown.
-    pub(super) fn read_others(sources: &Sources, findings: &mut Findings) -> Vec<Self> {
+    /// Reads the other site files of the directory. Their mistakes are not reported, because even a warning
+    /// would block this site under `--strict`.
+    pub(super) fn read_others(sources: &Sources) -> Vec<Self> {
         let mut others = Vec::new();
         for (file, source) in &sources.files {
             if file.contains('/') || !is_yaml(file) || *file == sources.site_file {
                 continue;
             }
             let mut mistakes = Findings::default();
-            let other = Self::read(sources, file, &mut mistakes);
+            let mut other = Self::read(sources, file, &mut mistakes);
 
-            let text = String::from_utf8_lossy(&source.bytes);
-            let has_line = |start: &str| text.lines().any(|line| line.starts_with(start));
-            if has_line("members:") && has_line("groups:") {
-                for mistake in mistakes.to_sorted() {
-                    findings.warn(file, mistake.line, mistake.message);
-                }
+            let text = source.to_lossy_text();
+            if other.header.members.is_empty() && !is_like_site_file(&text) {
+                continue;
             }
-            if !other.header.members.is_empty() {
-                others.push(other);
+            if mistakes.check().is_err() {
+                other.possible_names = list_words(&text);
             }
+            others.push(other);
         }
         others
     }
@@ -373,4 +373,26 @@ impl Inventory {
             .flat_map(|group| &group.children);
         children.map(|(child, _)| child.as_str()).collect()
     }
+}
+
+/// Returns whether YAML or JSON, which may be invalid, lacks at most one setting of a site file.
+fn is_like_site_file(text: &str) -> bool {
+    let has = |name: &str| {
+        text.contains(&format!("\"{name}\":"))
+            || text
+                .lines()
+                .any(|line| line.split(':').next() == Some(name))
+    };
+    SITE.iter().filter(|setting| !has(setting.name)).count() <= 1
+}
+
+/// Lists the words outside comments.
+fn list_words(text: &str) -> BTreeSet<String> {
+    let is_separator = |letter: char| !letter.is_alphanumeric() && !"-_.".contains(letter);
+    text.lines()
+        .filter_map(|line| line.split('#').next())
+        .flat_map(|line| line.split(is_separator))
+        .filter(|word| !word.is_empty())
+        .map(str::to_owned)
+        .collect()
 }

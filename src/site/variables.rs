@@ -35,13 +35,15 @@ impl Variables {
         ansible_config::check(sources, findings);
 
         let sites = || others.iter().chain([inventory]);
+        let possible_names = || others.iter().flat_map(|site| &site.possible_names);
         let groups = sites()
             .flat_map(|site| site.groups.keys())
+            .chain(possible_names())
             .map(String::as_str)
             .collect();
         let hosts =
             sites().flat_map(|site| site.header.hosts.iter().chain(site.header.members.keys()));
-        let hosts = hosts.map(String::as_str).collect();
+        let hosts = hosts.chain(possible_names()).map(String::as_str).collect();
 
         let groups = read_directory(sources, "group", &groups, findings);
         Self {

@@ -158,7 +158,7 @@ def test_a_value_of_a_group_must_not_lose_to_that_for_all_hosts(site):
 
 @pytest.mark.parametrize(
     ("file", "text", "line"),
-    [(VARS, "version:", 1), (f"{FILES}/etc/a", "a\rb\r", 1), ("staging.yaml", STAGING.replace("[s1]", "[s1}"), 3)],
+    [(VARS, "version:", 1), (f"{FILES}/etc/a", "a\rb\r", 1)],
 )
 def test_a_doubtful_file_gets_a_warning(site, file, text, line):
     site.write(file, text)
@@ -171,3 +171,15 @@ def test_a_valid_site_is_accepted(site, additions):
         path = site.path / file
         site.write(file, (path.read_text() if path.exists() else "") + text)
     site.ctl("render", ".")
+
+
+@pytest.mark.parametrize(("old", "new"), [("[s1]", "[s1}"), ("members", "member"), ("groups", "  groups"), ("services", "roles")])
+def test_a_mistake_in_staging_does_not_block_production(site, old, new):
+    site.write("staging.yaml", STAGING.replace(old, new))
+    for file in "services/db/service.yaml", "group_vars/db.yml", "host_vars/s1.yml":
+        site.write(file, "{}")
+    site.ctl("render", "staging.yaml", status=MISTAKE)
+    assert "staging.yaml" not in site.ctl("render", ".")
+
+    site.write("host_vars/h9.yml", "a: 1")
+    check_refused(site, "host_vars/h9.yml", 1)

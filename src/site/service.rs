@@ -7,7 +7,7 @@ use super::document::{Document, Names, read_names, read_pairs};
 use super::paths::{Content, Paths, read_paths};
 use super::settings::{Kind, NAME_RULE, PATH, SERVICE, Setting, Shape};
 use super::sources::{Sources, is_ignored};
-use super::spelling::count_mentions;
+use super::spelling::{count_mentions, is_misspelling};
 use super::variables::read_file;
 use crate::fleet::site::layout::is_valid_name;
 use crate::template::site::Layer;
@@ -111,6 +111,7 @@ impl<'s> Service<'s> {
         };
         service.check_combinations(findings);
         service.check_unit_name(findings);
+        service.check_packaged_unit(findings);
         service.check_prepare(findings);
         service.check_placeholder(findings);
         Some(service)
@@ -190,6 +191,38 @@ impl<'s> Service<'s> {
                 "the service's unit file is {meant}.service; write {meant}, or {written}.service if you mean another unit"
             );
             self.refuse(field.name, message, findings);
+        }
+    }
+
+    /// Refuses a unit that nothing else names, and that nearly matches the program of `check` or a directory in /etc.
+    fn check_packaged_unit(&self, findings: &mut Findings) {
+        let Some(field) = self.find_unit() else {
+            return;
+        };
+        let written = field.text.as_str();
+        let is_plain_word = written.chars().all(char::is_alphanumeric);
+        let is_named_elsewhere = self.text.matches(written).count() > 1
+            || self.paths.keys().any(|dest| dest.contains(written));
+        if !is_plain_word || is_named_elsewhere {
+            return;
+        }
+
+        let program = self
+            .get("check")
+            .and_then(|check| check.text.split_whitespace().next());
+        let directories = self
+            .paths
+            .keys()
+            .filter_map(|dest| dest.strip_prefix("/etc/")?.split('/').next());
+        for meant in directories.chain(program) {
+            // The unit chronyd reads /etc/chrony.
+            let is_daemon_name = written.strip_suffix('d') == Some(meant);
+            if !is_daemon_name && is_misspelling(written, meant) {
+                let message = format!(
+                    "the service configures {meant}; write {meant}, or {written}.service if you mean another unit"
+                );
+                self.refuse(field.name, message, findings);
+            }
         }
     }
 

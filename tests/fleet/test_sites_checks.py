@@ -44,6 +44,7 @@ EDITS = {
     ],
     EDGE: [
         ("nginx -t", "yes"), ("nginx -t", "[nginx, -t]"), ("reload", "restart"), ("/etc", "etc"),
+        ("reload: nginx", "reload: ngnix"), ("reload: nginx", "reload: Nginx"),
         ("nginx -t", "nginx -t -c %s"), ("nginx -t", "validate --config=%s"),
         ("absent: true", "state: absent"), ("{absent: true}", "absent"), ("absent: true", "link: default"),
         ("absent: true", "directory: true, mode: '0644'"), ("absent: true", "directory: true, mode: u+rwx"),
@@ -183,3 +184,9 @@ def test_a_mistake_in_staging_does_not_block_production(site, old, new):
 
     site.write("host_vars/h9.yml", "a: 1")
     check_refused(site, "host_vars/h9.yml", 1)
+
+
+@pytest.mark.parametrize("unit", ["nginxd", "ngnix.service", "openresty"])
+def test_a_unit_may_have_another_name_than_its_program(site, unit):
+    site.replace(EDGE, "reload: nginx", f"reload: {unit}")
+    site.ctl("render", ".")

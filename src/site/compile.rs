@@ -14,7 +14,7 @@ use super::paths::Content;
 use super::resolve::{Resolved, Scope};
 use super::service::{Service, read_services};
 use super::sources::{SITE_FILE, Sources};
-use super::variables::{Variables, locate_computed, read_mappings};
+use super::variables::{Variables, locate_computed, read_mappings, refuse_encrypted};
 use super::{conflicts, slips, unread};
 use crate::fleet::history::{APPLY_BYTES_MAX, ByteString};
 use crate::fleet::site::{Assignment, Assignments, layout};
@@ -72,6 +72,9 @@ pub(crate) fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     let others = Inventory::read_others(sources);
     let variables = Variables::read(sources, &inventory, &others, &mut findings);
     check_names(&inventory, &others, &services, &mut findings);
+    if services.values().all(|service| service.secrets.is_empty()) {
+        refuse_encrypted(sources, &mut findings);
+    }
     findings.check()?;
 
     // Keep one sandbox process for all templates.

@@ -154,7 +154,10 @@ fn edits_without_an_effect_change_no_key() {
         (SHOP, saved),
         ("services/shop/files/srv/shop/index.html.j2~", "old"),
         ("services/shop/README.md", "text"),
-        ("group_vars/all.yml", "unused: 1"),
+        (
+            "group_vars/all.yml",
+            "unused: 1 # Ansible reads group_vars/web/vault.yml",
+        ),
         (
             "group_vars/web/vault.yml",
             "$ANSIBLE_VAULT;1.1;AES256\n6162\n",

@@ -122,6 +122,9 @@ pub(super) fn read_mappings(sources: &Sources) -> Vec<(&str, Node)> {
         let text = sources
             .read_text(file, &mut Findings::default())
             .unwrap_or_default();
+        if is_encrypted(&text) {
+            continue;
+        }
         let Ok((root, _)) = read_first(&text) else {
             continue;
         };
@@ -156,9 +159,9 @@ pub(super) fn locate_computed(mappings: &[(&str, Node)]) -> BTreeMap<String, Vec
     places
 }
 
-/// Lists the variable files of all groups, hosts and services, except the encrypted ones.
+/// Lists the variable files of all groups, hosts and services.
 fn list_files(sources: &Sources) -> impl Iterator<Item = &String> {
-    sources.files.keys().filter(move |path| {
+    sources.files.keys().filter(|path| {
         let (directory, rest) = path.split_once('/').unwrap_or_default();
         let (_, below) = rest.split_once('/').unwrap_or_default();
         let has_variables = match directory {
@@ -166,9 +169,7 @@ fn list_files(sources: &Sources) -> impl Iterator<Item = &String> {
             "services" => matches!(below, "defaults.yml" | "vars.yml"),
             _ => false,
         };
-        has_variables
-            && !is_ignored(path)
-            && !is_encrypted(&String::from_utf8_lossy(&sources.files[*path].bytes))
+        has_variables && !is_ignored(path)
     })
 }
 
@@ -213,6 +214,20 @@ pub(super) fn read_file(sources: &Sources, file: &str, findings: &mut Findings) 
             .map(|(name, _, value)| (name, value))
             .collect(),
     )
+}
+
+/// Refuses each encrypted variable file that no comment names. The caller has found no service with `secrets`,
+/// so no value of such a file can reach a host, and a default would take its place.
+pub(super) fn refuse_encrypted(sources: &Sources, findings: &mut Findings) {
+    for file in list_files(sources) {
+        if is_encrypted(&sources.files[file].to_lossy_text()) && sources.count_mentions(file) == 0 {
+            let message = format!(
+                "the file is encrypted, and no service has `secrets`; list its names there, and pipe its content to --secrets. \
+                 If no service needs it, name {file} in a comment"
+            );
+            findings.error(file, 1, message);
+        }
+    }
 }
 
 fn is_encrypted(text: &str) -> bool {

@@ -17,7 +17,9 @@ UNITS = f"{FILES}/etc/systemd/system"
 UNIT = f"{UNITS}/shop.service"
 NGINX = "services/edge/files/etc/nginx/conf.d/shop.conf.j2"
 VARS = "host_vars/h2.yml"
+VAULT = "group_vars/all/vault.yml"
 
+CIPHERTEXT = "$ANSIBLE_VAULT;1.1;AES256\n"
 STAGING = "name: staging\nmembers: {h1: 10.0.0.1}\ngroups: {db: {hosts: [s1], services: [db]}}"
 TIMER = "[Timer]\nOnCalendar=daily\n[Install]\nWantedBy=timers.target\n"
 
@@ -67,6 +69,7 @@ EDITS = {
 
 # A new file, whose last line is wrong.
 ADDITIONS = [
+    (VAULT, CIPHERTEXT), ("services/shop/vars.yml", CIPHERTEXT),
     (VARS, "verison: 2"), (VARS, "VERSION: 2"), (VARS, "version=2"), (VARS, "- version: 2"), (VARS, "version: 1.10"),
     (VARS, "version: 2\nversion: 3"), (VARS, "vars: {version: 2}"), (VARS, "version: {{ a }}"), (VARS, "groups: []"),
     (VARS, "version: '{{ release }}'"), (VARS, "version: '{{ version }}-1'"), (VARS, "version: '{{ release'"),
@@ -87,6 +90,8 @@ MOVES = [
 
 # Text to append to each file.
 VALID = [
+    {VAULT: CIPHERTEXT, SHOP: "secrets: [key]"},
+    {VAULT: CIPHERTEXT, SITE: f"# {VAULT} is for the playbook."},
     {VARS: "version2: 1\nunused: 1.10\ngroup: shop\nbackend: a"},
     {VARS: "# versions is for the playbook.\nversions: [1]"},
     {VARS: "https_port: 1\napi_port: 2", PAGE: "{{ http_port | default(80) }} {{ app_port | default(81) }}"},

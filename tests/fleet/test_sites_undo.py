@@ -182,19 +182,21 @@ def test_an_undo_returns_a_moved_file_to_its_service(site):
     w1 = site.hosts["w1"]
     install_unit(w1, "true")
     site.place(web=["w1"], extra=["w1"])
-    write_without_unit(site, {}, health="sleep 1; ! grep bad /srv/moved", **{"health-timeout": 6})
+    write_without_unit(site, {"/srv/own": ""}, health="sleep 1; ! grep bad /srv/moved", **{"health-timeout": 6})
     site.write_service("extra", {"/srv/moved": "good\n"})
     site.apply()
 
-    (site.path / "services/extra/files/srv/moved").unlink()
+    site.place(web=["w1"], extra=[])
     site.write("services/web/files/srv/moved", "bad\n")
     printed = site.ctl("apply", ".", status=FAILED)
-    assert "was undone" in printed and "also written" not in printed
+    assert "was undone" in printed
+    assert "also written" not in printed + site.processes.read_log("w1-hooks")
     assert w1.read("/srv/moved") == "good\n"
 
 
 def test_a_merge_of_two_services_of_one_unit_takes_two_applies(site):
     install_unit(site.hosts["w1"], "true")
+    site.hosts["w1"].run("systemctl", "start", "web")
     site.place(web=["w1"], extra=["w1"])
     write_without_unit(site, {})
     site.write("services/extra/service.yaml", {"restart": "web", "healthy-for": 0})

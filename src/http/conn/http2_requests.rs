@@ -27,7 +27,6 @@ use crate::http::v3::Session;
 use crate::http::v3::grpc::{self, GrpcBody};
 use crate::http::v3::stall::{PIECE_BYTES, Stalls, UNTIMED_BYTES_MAX};
 use crate::limits::{Client, Resource, Share};
-use crate::net::watch::is_own_client;
 
 type PlainBody = UnsyncBoxBody<Bytes, Infallible>;
 
@@ -98,8 +97,6 @@ impl Requests {
 
     async fn respond_to_plain(&self, mut request: Request<Incoming>) -> Response<PlainBody> {
         let is_head = request.method() == Method::HEAD;
-        // Our own programs read no date, which would be a quarter of the response to each poll.
-        let needs_date = !is_own_client(request.headers());
         let (mut reply, held) = match self.admit(&mut request) {
             Ok((activity, slot)) => (self.handle(request, activity).await, Some(slot)),
             Err(mut reply) => {
@@ -111,10 +108,6 @@ impl Requests {
             }
         };
         complete(&mut reply, is_head);
-        if needs_date {
-            add_date(&mut reply);
-        }
-
         // Held by the bytes, which wait for the client after the body has ended.
         let held = Arc::new(held);
         reply.map(|body| {
@@ -199,20 +192,17 @@ fn set_host(request: &mut Request<Incoming>) {
     }
 }
 
-/// Adds the length, and drops the body of a `HEAD`, as hyper does for HTTP/1.
+/// Adds the headers and drops the body of a `HEAD`, as hyper does for HTTP/1.
 fn complete(reply: &mut Reply, is_head: bool) {
     let length = reply.body().size_hint().exact();
     if let Some(length) = length.filter(|length| *length > 0) {
         reply.headers_mut().insert(CONTENT_LENGTH, length.into());
     }
-    if is_head {
-        *reply.body_mut() = Body::whole(Bytes::new());
-    }
-}
-
-fn add_date(reply: &mut Reply) {
     let date = DateTimePrinter::new().timestamp_to_rfc9110_string(&Timestamp::now());
     if let Some(date) = date.ok().and_then(|date| HeaderValue::try_from(date).ok()) {
         reply.headers_mut().insert(DATE, date);
+    }
+    if is_head {
+        *reply.body_mut() = Body::whole(Bytes::new());
     }
 }

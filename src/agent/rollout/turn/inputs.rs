@@ -20,6 +20,9 @@ pub(crate) struct TurnPlan {
     pub(crate) verify_timeout: Duration,
     /// The time for which `verify` must keep passing.
     pub(crate) hold: Duration,
+    /// Whether one passing run of `verify` is enough if the services have stayed announced. True
+    /// for a site's service with `healthy-for: 0`.
+    pub(crate) verifies_once: bool,
     /// Whether the announcements of the hook's services are suspended until `verify` has passed.
     /// True if the hook lists `services` and its `withdraw` setting is on.
     pub(crate) withholds: bool,

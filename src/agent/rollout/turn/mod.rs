@@ -523,6 +523,11 @@ impl Turn {
         }
 
         self.enter(TurnPhase::Returning);
+        let may_end = self.plan.verifies_once && !self.plan.withholds;
+        if may_end && self.judge_return(observed) == Ok(Some(TurnEnd::Passed)) {
+            return TurnAction::End(TurnEnd::Passed);
+        }
+
         self.task = Task::Due(self.now + REPEAT_PAUSE);
         TurnAction::Wait
     }

@@ -353,3 +353,27 @@ fn a_first_run_waits_for_its_announcement() {
         }
     }
 }
+
+#[test]
+fn one_verify_is_enough_only_for_a_service_that_stays_announced() {
+    let passed = TurnAction::End(TurnEnd::Passed);
+    for (verifies_once, withholds, announcement, expected) in [
+        (true, false, Announcement::Announced, passed),
+        (true, false, absent(), TurnAction::Wait),
+        (true, true, Announcement::Announced, TurnAction::Wait),
+        (false, false, Announcement::Announced, TurnAction::Wait),
+    ] {
+        let mut host = Host::new(TurnPlan {
+            is_resumed: true,
+            hold: Duration::ZERO,
+            verifies_once,
+            withholds,
+            ..plain()
+        });
+        host.service().announcement = announcement;
+
+        assert_eq!(host.turn.next(&host.observed, host.now), TurnAction::Verify);
+        host.turn.finished(true);
+        assert_eq!(host.turn.next(&host.observed, host.now), expected);
+    }
+}

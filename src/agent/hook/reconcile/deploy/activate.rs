@@ -265,6 +265,7 @@ impl Attempt {
                 && !withdrawn.contains(&service.name),
         });
 
+        let hook = &self.plan.hook;
         let command_timeout = self.plan.spec.timeout.unwrap_or_default();
         TurnPlan {
             is_rollback: terms.is_rollback,
@@ -273,6 +274,7 @@ impl Attempt {
             command_timeout,
             verify_timeout: self.plan.verify_timeout(),
             hold: terms.hold,
+            verifies_once: hook.site.is_some() && hook.healthy_for == Some(Duration::ZERO),
             withholds: self.plan.withholds(),
             is_overridden: terms.granted.is_overridden,
             services: services.collect(),

@@ -121,6 +121,7 @@ impl World {
             is_rollback: trial.kind.is_return(),
             is_resumed: trial.terms.is_resumed,
             hold: trial.terms.hold,
+            verifies_once: false,
             has_verify: self.deployments[hook.deployment].has_verify && !trial.terms.skips_verify,
             command_timeout: COMMAND_TIMEOUT,
             verify_timeout: VERIFY_TIMEOUT,

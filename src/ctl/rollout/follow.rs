@@ -26,12 +26,15 @@ use crate::fleet::site::layout;
 /// first host reports.
 const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
 
+/// The first interval at which the change of a site is polled.
+const SITE_POLL_MIN: Duration = Duration::from_millis(50);
+
 /// The state hooks that `apply --wait` or `undo --wait` waits for. They are selected by the key
 /// prefixes that they watch.
 pub(crate) struct AwaitedHooks {
     pub(crate) rollouts: AwaitedRollouts,
     query: ProgressQuery,
-    /// The rollouts that the awaited hooks take part in.
+    /// The rollouts whose hooks are asked to reread their keys at once.
     groups: Vec<Group>,
     /// The IDs of the changes that were already rolling out when this command started.
     ///
@@ -124,6 +127,14 @@ impl AwaitedHooks {
             lagging,
             is_site,
         })
+    }
+
+    /// Stops asking a site's services to reread their keys, unless they lag. They have no debounce
+    /// delay, so only those that await a retry would gain time.
+    pub(crate) fn spare_current_services(&mut self) {
+        let lagging = &self.lagging;
+        self.groups
+            .retain(|group| group.to_site().is_none() || lagging.has_rollout(group));
     }
 
     /// Fetches the present state of the hooks, and the changes in progress.
@@ -269,12 +280,12 @@ impl AwaitedHooks {
                 return Ok(followed);
             }
 
-            sleep(choose_pause(
-                &followed.overview,
-                start.elapsed(),
-                deadline.remaining(),
-            ))
-            .await;
+            let mut pause = choose_pause(&followed.overview, start.elapsed(), deadline.remaining());
+            if self.is_site {
+                // Poll often at first, because a change without holds can end within one usual pause.
+                pause = pause.min(SITE_POLL_MIN.max(start.elapsed() / 10));
+            }
+            sleep(pause).await;
         }
     }
 }

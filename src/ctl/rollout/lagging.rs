@@ -15,6 +15,10 @@ impl LaggingHooks {
         self.0.extend(unfinished.map(to_id));
     }
 
+    pub(super) fn has_rollout(&self, group: &Group) -> bool {
+        self.0.iter().any(|(lagging, _)| lagging == group)
+    }
+
     pub(crate) fn remove_applied(&mut self, hooks: &[HookResult]) {
         for hook in hooks.iter().filter(|hook| hook.stage == HookStage::Applied) {
             self.0.remove(&to_id(hook));

@@ -20,7 +20,7 @@ use crate::ctl::rollout::{AwaitedHooks, print_progress};
 use crate::ctl::session::{self, Session};
 use crate::ctl::site_names::name_keys_in_error;
 use crate::ctl::{Exit, GlobalOptions, Output, args};
-use crate::fleet::history::{AppliedChange, ApplyRequest};
+use crate::fleet::history::{AppliedChange, ApplyRequest, KeyDiff};
 use crate::fleet::site::layout;
 use crate::site::find_site_file;
 use crate::site::plan::Plan;
@@ -151,7 +151,12 @@ impl<'a> SiteJob<'a> {
         let comparison = compare(session, &self.site, &self.allowed_missing, patience).await?;
         self.approve(session, &comparison).await?;
 
-        let hooks = AwaitedHooks::find_in_site(session, self.site.name()).await?;
+        let mut hooks = AwaitedHooks::find_in_site(session, self.site.name()).await?;
+        // A hook reports a rewrite of equal values only when it is asked.
+        if !comparison.difference.keys.iter().any(KeyDiff::is_rewrite) {
+            hooks.spare_current_services();
+        }
+
         self.mark_secrets(session, &comparison).await?;
         let write = PendingWrite {
             request: self.to_request(&comparison),

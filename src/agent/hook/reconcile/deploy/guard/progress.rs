@@ -18,12 +18,19 @@ impl Guard {
     }
 
     pub(super) fn update_progress(&self, change: impl FnOnce(&mut HookProgress)) {
+        let is_of_site = self.attempt.plan.hook.site.is_some();
         self.update(|status| {
             if let Some(progress) = &mut status.progress {
-                if self.attempt.plan.hook.site.is_some() {
+                let applied_before = progress.applied;
+                if is_of_site {
                     self.show_effect(progress);
                 }
                 change(progress);
+
+                // A site's change ends only once the reports say which hosts it has altered.
+                if is_of_site && progress.applied > applied_before {
+                    self.notify.report_soon();
+                }
             }
         });
     }

@@ -9,8 +9,8 @@ import subprocess
 import tempfile
 import time
 
-# How long a condition may take to become true, in seconds.
-WAIT = 10
+# How long a condition may take to become true, in seconds. On a busy machine, loading the page alone can take 15.
+WAIT = 60
 
 # Keys that are not text, with their virtual key codes.
 KEY_CODES = {'Enter': 13, 'Escape': 27, 'Backspace': 8, 'Delete': 46, 'Tab': 9, 'End': 35, 'Home': 36, 'ArrowDown': 40}

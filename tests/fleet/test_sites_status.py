@@ -86,7 +86,7 @@ def open_console(site, page):
     page.open(to_url(site))
     page.wait("!window.isOld && document.readyState === 'complete'", TIMEOUT)
     with contextlib.suppress(Failed):
-        return page.wait("location.hash === '#services'")
+        return page.wait("location.hash === '#services'", 10)
     return False
 
 

@@ -253,7 +253,11 @@ impl RemovalTask {
         }
 
         // Ask again at each attempt, because another hook may have taken over a unit meanwhile.
-        let stopping = retirement.find_work()?;
+        let mut stopping = retirement.find_work()?;
+        let starts = retirement.must_start(&[]).await?;
+        if starts && stopping.is_none() {
+            stopping = Some(Vec::new());
+        }
         let Some(units) = begun.or_else(|| stopping.clone()) else {
             // A plan takes a service that returns to a host for a new one.
             if self.hook.site.is_some() {
@@ -265,7 +269,8 @@ impl RemovalTask {
 
         let stopping = stopping.unwrap_or_default();
         query.services = retirement.list_affected(&stopping);
-        query.restarts = retirement.must_restart(&units);
+        // A unit that is down has no reason to wait for other hosts.
+        query.restarts = !starts && retirement.must_restart(&units);
         if undone_since.is_some() {
             // Never delay an undo, which only restores the state before the failed change.
             query.services = Some(Vec::new());
@@ -432,7 +437,12 @@ impl RemovalTask {
     }
 
     fn show_failure(&self, error: &RemovalError) {
-        let reason = format!("not retired: {error}");
+        let mut reason = format!("not retired: {error}");
+        if let (RemovalError::Step(error), Some(retirement)) = (error, &self.retirement)
+            && let Some(advice) = retirement.advise(error)
+        {
+            reason = format!("not retired: {advice}");
+        }
         (self.print)(Some(&self.name), &format!("{reason}; retrying"));
 
         let index = self.note.index;

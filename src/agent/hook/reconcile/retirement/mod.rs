@@ -48,6 +48,10 @@ pub(in crate::agent::hook) struct Retirement {
     target: Prepared,
     reload: Reload,
     has_unit_files: bool,
+    /// Whether the change that is undone has restarted the unit of a site's service.
+    has_undone_restart: bool,
+    /// Whether this retirement has restarted that unit, so that a retry only awaits its health.
+    has_restarted: bool,
     /// The reason why a program may still use the removed files.
     pub(in crate::agent::hook) missed_reload: Option<String>,
 }
@@ -85,6 +89,8 @@ impl Retirement {
         };
         target.removals.undone_since = undone_since;
 
+        let has_acted =
+            record.site.acted_at > 0 || record.has_never_passed() && record.is_command_pending;
         let attempt = Attempt {
             plan: Arc::new(plan.clone()),
             context: hook_variables(&plan.name, client),
@@ -102,6 +108,8 @@ impl Retirement {
             attempt,
             reload: Reload::infer(&plan.hook.words, dests),
             has_unit_files: dests.iter().flatten().any(|part| part == "systemd"),
+            has_undone_restart: has_acted && plan.withholds(),
+            has_restarted: false,
             missed_reload: None,
             plan,
             target,
@@ -182,8 +190,12 @@ impl Retirement {
         // The check protects the reload. Without a reload, it would only miss the removed files.
         // Commands that have never passed may be the very reason for the removal, and the check
         // of an undone service need not fit the files that the host had before.
-        let restarts = self.must_restart(stopped);
-        let mut reload = self.choose_reload(stopped).await?;
+        let starts = self.must_start(stopped).await?;
+        let restarts = starts || self.must_restart(stopped);
+        let reload = match self.attempt.site_unit().cloned() {
+            Some(unit) if starts => Some(to_systemctl(&["restart", unit.as_str()])),
+            Some(_) | None => self.choose_reload(stopped).await?,
+        };
         let has_passed = !self.attempt.record.has_never_passed();
         let mut plan = self.plan.clone();
         if reload.is_none() || !has_passed || self.is_undone_in_site() {
@@ -193,18 +205,9 @@ impl Retirement {
         // A unit that the undone change has installed may be unable to run without its files.
         let may_lack_files =
             self.is_undone_in_site() && owned::list_restorable(&self.plan, &self.target).is_empty();
-        let must_load = has_passed && !may_lack_files;
+        let must_load = has_passed && !may_lack_files || restarts && self.was_running();
 
-        let mut change = match self.replace_files(plan).await {
-            // The service has left the site, so no apply could make another attempt pass.
-            Err(error @ ApplyError::HookCheck(_))
-                if self.plan.hook.site.is_some() && !error.is_shutdown() =>
-            {
-                reload = None;
-                self.keep_files().await?
-            }
-            replaced => replaced?,
-        };
+        let mut change = self.replace_files(plan).await?;
         change.wait_until_durable().await?;
         for line in std::mem::take(&mut self.attempt.written) {
             self.attempt.log(&line);
@@ -217,11 +220,13 @@ impl Retirement {
             match self.run_reload(spec).await {
                 Err(error) if must_load || error.is_shutdown() => return Err(error),
                 Err(error) => self.missed_reload = Some(error.summary()),
-                Ok(()) if restarts => self.wait_for_startup().await,
-                Ok(()) => {}
+                Ok(()) => self.has_restarted |= restarts,
             }
         }
         Box::pin(self.attempt.revive_announcers()).await?;
+        if self.has_restarted {
+            Box::pin(self.wait_for_startup()).await?;
+        }
         Box::pin(self.attempt.finish(change)).await
     }
 
@@ -234,7 +239,11 @@ impl Retirement {
 
     /// Describes a failure for the host's report.
     pub(in crate::agent::hook) fn explain(&self, error: &ApplyError, index: u64) -> StepFailure {
-        self.attempt.explain(error, index)
+        let mut failure = self.attempt.explain(error, index);
+        if let Some(advice) = self.advise(error) {
+            failure.reason = advice;
+        }
+        failure
     }
 
     /// Prunes and restores as `plan` says.
@@ -253,7 +262,7 @@ impl Retirement {
         stopped: &[String],
     ) -> Result<Option<Arc<CommandSpec>>, ApplyError> {
         self.missed_reload = None;
-        if self.changes_only_announcers() {
+        if self.has_restarted || self.changes_only_announcers() {
             return Ok(None);
         }
         if let Some(words) = &self.plan.hook.retire_command {

@@ -1,31 +1,106 @@
 //! Leaves a unit in working order if it outlasts the service of a site, as a package's unit does.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::time::sleep;
 
 use super::Retirement;
-use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Change};
+use super::units::has_property;
+use crate::agent::hook::command::Outcome;
+use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::agent::hook::reconcile::owned_units::has_systemd;
 use crate::agent::hook::reconcile::storage::owned;
+use crate::agent::hook::reconcile::storage::site::UnitBaseline;
 use crate::agent::hook::schema::site::is_announcer_path;
+use crate::agent::hook::shutdown::Stage;
 
-/// The maximum time for which a restarted unit delays the next host.
+/// The time that a restarted unit gets if the health check may not fit its restored files.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
+impl Attempt {
+    /// Records the state in which a new service finds its unit.
+    pub(crate) async fn note_unit_baseline(&mut self) -> Result<(), ApplyError> {
+        let is_untouched = self.record.has_never_passed() && !self.record.is_command_pending;
+        if !is_untouched || self.record.site.unit_before.is_some() || self.site_unit().is_none() {
+            return Ok(());
+        }
+
+        let baseline = if self.is_unit_down().await? {
+            UnitBaseline::Stopped
+        } else if self.plan.withholds() && self.probe_service().await == Some(true) {
+            UnitBaseline::Healthy
+        } else {
+            UnitBaseline::Running
+        };
+        self.record.site.unit_before = Some(baseline);
+        self.save().await
+    }
+
+    /// Returns whether a site's service has a unit that is not running.
+    pub(crate) async fn is_unit_down(&self) -> Result<bool, ApplyError> {
+        let Some(unit) = self.site_unit() else {
+            return Ok(false);
+        };
+        let is_running = has_property(unit, "ActiveState=reloading").await?
+            || has_property(unit, "ActiveState=active").await?;
+        Ok(!is_running)
+    }
+
+    pub(super) fn site_unit(&self) -> Option<&String> {
+        let unit = self.plan.hook.site.as_ref()?.unit.as_ref();
+        if has_systemd() { unit } else { None }
+    }
+}
+
 impl Retirement {
     /// Returns whether an undone change has restarted a unit that is not among the `stopped` ones.
     pub(in crate::agent::hook) fn must_restart(&self, stopped: &[String]) -> bool {
-        let site = self.plan.hook.site.as_ref();
-        let unit = site.and_then(|site| site.unit.as_ref());
-        let has_restarted = self.plan.withholds() && self.attempt.record.site.acted_at > 0;
-
-        self.is_undone_in_site()
-            && has_restarted
-            && unit.is_some_and(|unit| !stopped.contains(unit))
+        self.has_undone_restart
+            && !self.has_restarted
+            && self.outlasts_undo(stopped)
             && !self.changes_only_announcers()
+    }
+
+    /// Returns whether a unit that ran before the undone change is down.
+    pub(in crate::agent::hook) async fn must_start(
+        &self,
+        stopped: &[String],
+    ) -> Result<bool, ApplyError> {
+        Ok(
+            self.outlasts_undo(stopped)
+                && self.was_running()
+                && self.attempt.is_unit_down().await?,
+        )
+    }
+
+    /// Returns what the operator can do about a failure that retries alone may not end.
+    pub(in crate::agent::hook) fn advise(&self, error: &ApplyError) -> Option<String> {
+        let unit = self.attempt.site_unit()?;
+        if matches!(error, ApplyError::HookCheck(_)) {
+            Some(format!(
+                "`check` fails without the service's files; stop {unit} on this host, or first apply the service with another `check`"
+            ))
+        } else if matches!(error, ApplyError::Verify(..)) {
+            Some(format!(
+                "{unit} is unhealthy with its restored files; repair it, or drain this host to let the others restart"
+            ))
+        } else {
+            None
+        }
+    }
+
+    fn outlasts_undo(&self, stopped: &[String]) -> bool {
+        let unit = self.attempt.site_unit();
+        self.is_undone_in_site() && unit.is_some_and(|unit| !stopped.contains(unit))
+    }
+
+    pub(super) fn was_running(&self) -> bool {
+        matches!(
+            self.attempt.record.site.unit_before,
+            Some(UnitBaseline::Running | UnitBaseline::Healthy)
+        )
     }
 
     pub(super) fn is_undone_in_site(&self) -> bool {
@@ -42,30 +117,30 @@ impl Retirement {
         !changed.is_empty() && changed.iter().all(|path| is_announcer_path(path))
     }
 
-    /// Removes only the announcer. The other files become leftovers, of which the host warns.
-    pub(super) async fn keep_files(&mut self) -> Result<Change, ApplyError> {
-        self.attempt.log("warning: the files stay, because the unit keeps running and `check` fails without them");
-        self.missed_reload = None;
-
-        let mut plan = self.plan.clone();
-        let hook = Arc::make_mut(&mut plan.hook);
-        hook.prunes = false;
-        hook.files.check = None;
-        self.replace_files(plan).await
-    }
-
-    /// Waits until the restarted unit is healthy. A timeout is no failure, because the health check
-    /// was written for the undone files.
-    pub(super) async fn wait_for_startup(&mut self) {
+    /// Waits for the restarted unit, and fails if it is worse off than before the undone change.
+    pub(super) async fn wait_for_startup(&mut self) -> Result<(), ApplyError> {
         self.attempt.refresh_context();
+        let was_healthy = self.attempt.record.site.unit_before == Some(UnitBaseline::Healthy);
+        let mut limit = self.plan.verify_timeout();
+        if !was_healthy {
+            limit = limit.min(STARTUP_TIMEOUT);
+        }
 
-        let deadline = Instant::now() + STARTUP_TIMEOUT;
-        while self.attempt.probe_service().await == Some(false) {
-            if Instant::now() >= deadline {
-                self.attempt.log("warning: the restarted unit does not pass the health check of the undone service");
-                return;
+        let started_at = Instant::now();
+        while started_at.elapsed() < limit {
+            if self.attempt.probe_service().await == Some(true) {
+                return Ok(());
+            }
+            if *self.attempt.stage.borrow() > Stage::Running {
+                return Err(ApplyError::Interrupted);
             }
             sleep(PROBE_INTERVAL).await;
         }
+
+        if was_healthy || self.was_running() && self.attempt.is_unit_down().await? {
+            return Err(ApplyError::Verify(limit, Outcome::TimedOut(limit)));
+        }
+        self.attempt.log("warning: the restarted unit fails the health check, which it had not passed before the undone change either");
+        Ok(())
     }
 }

@@ -26,6 +26,18 @@ pub(crate) struct SiteRecord {
     pub(crate) inputs: Option<String>,
     /// Whether the service has yet to load the instances that its files list.
     pub(crate) owes_reload: bool,
+    /// The state of the unit before the service's first change, to which an undo must return.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unit_before: Option<UnitBaseline>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum UnitBaseline {
+    Stopped,
+    /// The unit was active, but is not known to have passed the service's health check.
+    Running,
+    Healthy,
 }
 
 /// The announcer that a hook has started.
@@ -55,7 +67,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_read_and_written_whole() {
-        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true}"#;
+        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy"}"#;
         let record: SiteRecord = serde_json::from_str(stored).expect("a record");
         assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
 

@@ -61,14 +61,19 @@ impl<'a> Departure<'a> {
         for (name, host) in self.fleet.list_reported_services(site) {
             let comes_first =
                 name == service && host.as_str() < self.host && placement.excludes(service, &host);
-            if comes_first
-                && self
-                    .fleet
-                    .find(&group, &host)
-                    .rate(since)
-                    .stage
-                    .is_pending()
-            {
+            if !comes_first {
+                continue;
+            }
+
+            let stage = self.fleet.find(&group, &host).rate(since).stage;
+            let hook = self.fleet.reports.hosts[&host].hooks.get(&group);
+            let is_retiring = hook.is_some_and(|hook| hook.progress.order.is_retiring);
+            if stage.is_failure() && is_retiring {
+                let reason =
+                    format!("{service} has failed to leave {host}; repair or drain that host");
+                return Some(to_wait(reason, true));
+            }
+            if stage.is_pending() || stage.is_failure() {
                 return Some(to_wait(format!("{service} leaves {host} first"), false));
             }
         }

@@ -58,6 +58,7 @@ impl Guard {
             }
             self.refresh_edit().await?;
             self.refuse_overwrite(step).await?;
+            Box::pin(self.attempt.note_unit_baseline()).await?;
         }
         Ok(())
     }

@@ -146,6 +146,11 @@ impl Guard {
             // Only the files of announcers change.
             found.untried = found.untried.max(UntriedSteps::Checks);
         }
+        let only_adopts = !found.has_changes && attempt.plan.is_adopting(&attempt.record);
+        if only_adopts && Box::pin(attempt.is_unit_down()).await? {
+            // A new service must start its unit, even if no file changes.
+            found.untried = UntriedSteps::Command;
+        }
         found.was_interrupted = holding.as_ref() == Some(&digest) && change.new.is_empty();
         found.has_checked_all = attempt.has_checked_every_file(&change);
         Ok(Staged {

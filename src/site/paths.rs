@@ -170,7 +170,10 @@ fn check_text(file: &str, text: &str, is_template: bool, findings: &mut Findings
     if (is_read_by_system || is_template) && text.starts_with(BOM) {
         findings.warn(file, 1, "the file begins with a byte order mark, which most programs misread; save it without one");
     }
-    if is_read_by_system && !is_template && text.contains("\r\n") {
+
+    // A stored HTTP response, such as an error file of HAProxy, needs its CRLF.
+    let is_http_response = text.starts_with("HTTP/1.");
+    if is_read_by_system && !is_template && !is_http_response && text.contains("\r\n") {
         findings.warn(file, 1, "the file is copied with its CRLF line ends, which most programs misread; save it with LF");
     }
     if is_read_by_system && !is_template && text.contains('\r') && !text.contains('\n') {

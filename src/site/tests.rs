@@ -348,3 +348,12 @@ fn a_refused_file_gets_the_command_that_shows_the_difference() {
     assert_eq!(found[0].file, UPSTREAM);
     assert!(found[0].message.ends_with("etcdctl site diff h4"));
 }
+
+#[test]
+fn a_stored_http_response_may_have_crlf() {
+    let file = "services/edge/files/etc/haproxy/errors/403.http";
+    for (text, warnings) in [("HTTP/1.0 403 Forbidden\r\n\r\n", 0), ("a = 1\r\n", 1)] {
+        let compiled = compile_example(&[(file, text)]);
+        assert_eq!(compiled.warnings.len(), warnings, "{text}");
+    }
+}

@@ -9,6 +9,7 @@ use super::commit::Checkout;
 use super::comparison::{Comparison, compare};
 use super::credentials::connect_options;
 use super::input::{LoadedSite, allow_missing_option, hosts_option, refuse_flags, secrets_option};
+use super::output::fold_repeats;
 use super::print::report_plan;
 use super::{consent, failure, results};
 use crate::api::Api;
@@ -281,7 +282,8 @@ impl<'a> SiteJob<'a> {
             report: &mut self.report,
         };
         if let Err(mut exit) = wait.follow(hooks, self.queue.deadline()).await {
-            exit.message = results::mask_output(&exit.message, &secret_lines);
+            let masked = results::mask_output(&exit.message, &secret_lines);
+            exit.message = fold_repeats(&masked).join("\n");
             if let Some(id) = change.id {
                 let locating = Box::pin(failure::locate(session, &self.site.compiled, hooks, id));
                 if let Ok(Some(places)) = tokio::time::timeout(RESPONSE_TIMEOUT, locating).await {

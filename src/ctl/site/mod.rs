@@ -15,6 +15,7 @@ pub(super) mod init;
 mod input;
 mod locate;
 mod login;
+mod output;
 pub(super) mod plan;
 mod print;
 mod probe;

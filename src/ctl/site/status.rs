@@ -6,6 +6,7 @@ use std::path::Path;
 use super::comparison::check_cluster;
 use super::credentials::connect_options;
 use super::locate::{find_enclosing_site, require_site_at};
+use super::output::fold_repeats;
 use crate::ctl::rollout::explain::to_line;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::table;
@@ -143,7 +144,7 @@ fn format_hosts(service: &ListedService) -> String {
 fn list_lines(finding: &Finding, output: &str) -> Vec<String> {
     let mut lines = vec![format!("{}: {}", finding.services.join(", "), finding.text)];
 
-    let output = Vec::from_iter(output.lines());
+    let output = fold_repeats(output);
     let omitted = output.len().saturating_sub(OUTPUT_LINES_MAX);
     if omitted > 0 {
         lines.push("  | ...".to_owned());

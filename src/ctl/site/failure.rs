@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::locate::format_diagnostic;
+use crate::ctl::failures::read_failures;
 use crate::ctl::rollout::AwaitedHooks;
 use crate::ctl::session::Session;
 use crate::fleet::rollout::HookStage;
@@ -41,17 +42,32 @@ pub(super) async fn locate(
             .flat_map(|rollout| rollout.halt.iter().chain(&rollout.ended_halt))
             .find(|halt| halt.host == result.host && halt.reason == reason);
 
-        // A failure that has halted nothing has only its reason, which begins with the step.
-        let step = halt.and_then(|halt| halt.step.as_deref());
+        let mut step = halt.and_then(|halt| halt.step.clone());
+        let mut output = halt.and_then(|halt| halt.output.clone());
+
+        // A failure on a new host may halt nothing, so ask for the host's own report.
+        if output.is_none() {
+            let reports = read_failures(session, &result.host)
+                .await
+                .unwrap_or_default();
+            let report = reports
+                .into_iter()
+                .find(|report| report.hook == service && report.reason == reason);
+            if let Some(report) = report {
+                step.get_or_insert(report.step);
+                output = report.output;
+            }
+        }
+
+        // Without a halt or a report, rely on the reason, which usually begins with the step.
         let failure = HostFailure {
             host: &result.host,
             step: step
+                .as_deref()
                 .or_else(|| reason.split(':').next())
                 .unwrap_or_default(),
             reason,
-            output: halt
-                .and_then(|halt| halt.output.as_deref())
-                .unwrap_or_default(),
+            output: output.as_deref().unwrap_or_default(),
         };
         for diagnostic in compiled.locate_failure(service, &failure) {
             text.push('\n');

@@ -27,6 +27,9 @@ use crate::host::stderr;
 /// The maximum number of keys listed in one row of the history table.
 const NAMED_MAX: usize = 3;
 
+/// The width within which a row of a site's history names more than one key.
+const SITE_KEYS_WIDTH: usize = 60;
+
 const LIMIT_DEFAULT: usize = 100;
 
 #[derive(Parser)]
@@ -281,11 +284,18 @@ fn to_row(change: &HistoryEntry, key: Option<&str>, site: Option<&str>) -> [Stri
         let short = (start.as_ref()).and_then(|start| diff.key.strip_prefix(start.as_bytes()));
         (change.api.unwrap_or_default()).label(&to_safe_line(short.unwrap_or(&diff.key)))
     });
-    let names = names.collect::<Vec<_>>().join(", ");
+    let mut names = Vec::from_iter(names);
+    let mut named = NAMED_MAX;
+    while site.is_some() && names.len() > 1 && names.join(", ").len() > SITE_KEYS_WIDTH {
+        names.pop();
+        named = names.len();
+    }
+
+    let names = names.join(", ");
     let keys = match change.key_count {
         0 => "-".to_owned(),
-        1..=NAMED_MAX => names,
-        count => format!("{names} and {} more", count - NAMED_MAX),
+        count if count <= named => names,
+        count => format!("{names} and {} more", count - named),
     };
 
     let (text, commit) = split_commit(change);

@@ -41,7 +41,11 @@ impl WaitProgress {
             by_group.entry(step.group).or_default().push(step);
         }
         for (group, steps) in &by_group {
-            let label = format_label(overview, group);
+            // Always name a site's service, because other services can come and go during the wait.
+            let label = match group.to_site() {
+                Some(_) => format!("{}: ", describe(group)),
+                None => format_label(overview, group),
+            };
             for line in self.take_new_steps(steps) {
                 print_progress(session, &format!("{label}{line}"));
             }

@@ -1,0 +1,43 @@
+"""What `apply` and `history` print about a site's faults and long paths. Needs root."""
+
+import pytest
+from fixture.processes import wait_for
+from fixture.sites import FAILED, UNIT, SiteFleet
+
+
+@pytest.fixture
+def site(programs, processes):
+    """The service `web` on w1, with a unit that w2 lacks."""
+    site = SiteFleet(programs, processes)
+    site.start_site(["w1", "w2"])
+    (site.hosts["w1"].root / "etc/systemd/system/web.service").write_text(UNIT)
+
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}})
+    site.write_service("web", {"/srv/web.conf": "one\n"}, restart="web")
+    (site.path / "services/web/files/etc/systemd/system/web.service").unlink()
+    site.apply()
+    return site
+
+
+def test_a_unit_that_fails_on_a_new_host_has_its_setting(site):
+    site.write_groups({"web": {"hosts": ["w1", "w2"], "services": ["web"]}})
+    printed = site.ctl("apply", ".", status=FAILED)
+
+    assert "error: `restart` failed on w2" in printed
+    assert "web (site production): [" in printed and "\n[" not in printed
+
+
+def test_an_unchanged_apply_warns_of_a_stopped_instance(site):
+    site.hosts["w1"].run("systemctl", "stop", "web", "etcd-announce@production.web")
+    wait_for(lambda: site.attempt("status", ".").returncode == FAILED, "the status has the fault", interval=0.5)
+
+    assert "warning: web is " in site.ctl("apply", ".")
+
+
+def test_the_history_counts_paths_that_are_too_wide(site):
+    for name in "abc":
+        site.write(f"services/web/files/srv/{name * 30}", "one\n")
+    site.apply()
+
+    history = site.ctl("history", "web")
+    assert f"web/files/srv/{'a' * 30} and " in history and "b" * 30 not in history

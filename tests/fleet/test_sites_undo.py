@@ -121,45 +121,99 @@ def write_without_unit(site, sources, **settings):
     (site.path / "services/web/files/etc/systemd/system/web.service").unlink()
 
 
-def test_an_undo_restarts_an_adopted_unit_on_one_host_at_a_time(site):
+def undo_an_adoption(site, health):
+    """Let a change restart the running unit on both hosts and then fail. Return the output of the apply."""
     w1, w2 = site.hosts.values()
     for host in (w1, w2):
         write_private(host.root / "srv/web.conf", "by hand\n")
-        write_private(host.root / "run/health", SLOW_HEALTH)
+        write_private(host.root / "run/health", health)
         install_unit(host, "cat /srv/web.conf >>/run/loaded")
         host.run("systemctl", "start", "web")
 
     # The change fails on a third host, once the service has passed on the other two.
     site.add_workers(["w3"])
     site.hosts["w3"].close_gate("late")
-    write_without_unit(site, {"/srv/web.conf": "from git\n"}, overwrite=True, check="grep git /srv/web.conf", health="sh /run/health")
+    settings = {"overwrite": True, "check": "grep git /srv/web.conf", "health": "sh /run/health", "health-timeout": 8}
+    write_without_unit(site, {"/srv/web.conf": "from git\n"}, **settings)
     site.write_service("late", {"/srv/late": "late\n"}, check=f"{to_gate('late')}; false")
     site.place(web=HOSTS, late=["w3"])
     output = site.start_apply(status=FAILED)
     for host in (w1, w2):
         wait_for(lambda host=host: host.has_passed("web"), "the service passes")
     site.hosts["w3"].open_gate("late")
-    assert "was undone" in output.result()
+    return output.result()
+
+
+def test_an_undo_restarts_an_adopted_unit_on_one_host_at_a_time(site):
+    w1, w2 = site.hosts.values()
+    assert "was undone" in undo_an_adoption(site, SLOW_HEALTH)
 
     assert w1.read("/run/loaded") == w2.read("/run/loaded") == "by hand\nfrom git\nby hand\n"
     assert (w1.root / "run/probes").stat().st_mtime < (w2.root / "run/loaded").stat().st_mtime
 
 
-def test_a_retirement_leaves_the_files_that_the_check_of_a_remaining_unit_needs(site):
+def test_an_undo_stops_at_a_unit_that_stays_unhealthy(site):
+    w1, w2 = site.hosts.values()
+    printed = undo_an_adoption(site, "test $(wc -l </run/loaded) -lt 3")
+    assert "is unhealthy with its restored files" in printed
+    wait_for(lambda: "has failed to leave w1" in site.ctl("host", "show", "w2"), "w2 waits for w1", interval=0.5)
+    assert w2.read("/run/loaded") == "by hand\nfrom git\n"
+
+    for host in (w2, w1):
+        (host.root / "run/health").write_text("true")
+    wait_for(lambda: not w2.has_passed("web"), "the undo ends")
+    assert w1.read("/run/loaded") == w2.read("/run/loaded") == "by hand\nfrom git\nby hand\n"
+
+
+@pytest.mark.parametrize("cause", [{}, {"prepare": "systemctl stop web; false"}], ids=["file", "prepare"])
+def test_an_undo_starts_a_unit_that_the_change_has_taken_down(site, cause):
+    w1 = site.hosts["w1"]
+    install_unit(w1, "test ! -e /srv/bad || exit; echo up >>/run/loaded")
+    w1.run("systemctl", "start", "web")
+    site.place(web=["w1"])
+    write_without_unit(site, {"/srv/bad": "bad\n"}, health="test ! -e /srv/bad", **{"health-timeout": 4}, **cause)
+
+    assert "was undone" in site.ctl("apply", ".", status=FAILED)
+    assert set(w1.list_units()) == {"web"}
+    assert w1.read("/run/loaded") == "up\nup\n"
+
+
+def test_a_new_service_without_files_starts_only_a_stopped_unit(site):
+    w1, w2 = site.hosts.values()
+    for host in (w1, w2):
+        install_unit(host, "true")
+    w2.run("systemctl", "start", "web")
+    pid = w2.list_units()["web"]
+
+    write_without_unit(site, {})
+    assert site.apply()["w1"] == "changed"
+    assert "web" in w1.list_units()
+    assert w2.list_units()["web"] == pid
+
+
+@pytest.mark.parametrize("remedy", ["stop", "check"])
+def test_a_retirement_fails_while_the_check_of_a_remaining_unit_needs_the_files(site, remedy):
     w1 = site.hosts["w1"]
     install_unit(w1, "true")
     site.place(web=["w1"])
     write_without_unit(site, {"/srv/web.conf": "one\n"}, check="test -e /srv/web.conf")
     site.apply()
-    pid = w1.list_units()["web"]
 
     site.place(web=[])
-    site.apply()
-
-    assert w1.list_units() == {"web": pid}
+    assert "stop web.service on this host" in site.ctl("apply", ".", status=FAILED)
+    assert "web" in w1.list_units()
     assert w1.read("/srv/web.conf") == "one\n"
-    assert w1.read("/etc/systemd/system/etcd-announce@production.web.service") is None
-    wait_for(lambda: "has left /srv/web.conf" in site.ctl("host", "show", "w1"), "the host warns", interval=0.5)
+
+    if remedy == "stop":
+        w1.run("systemctl", "stop", "web")
+        wait_for(lambda: not w1.has_passed("web"), "a retry finishes the retirement")
+    else:
+        site.place(web=["w1"])
+        write_without_unit(site, {}, check="true")
+        site.apply()
+        site.place(web=[])
+        site.apply()
+    assert w1.read("/srv/web.conf") is None
 
 
 def test_a_renamed_service_without_files_keeps_running(site):

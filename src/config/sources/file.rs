@@ -10,6 +10,7 @@ use toml::de::{DeString, DeTable, DeValue};
 use super::env;
 use super::layer::Layer;
 use super::protection;
+use super::toml_strings::StringTracker;
 use super::unknown::Unknown;
 use super::variable_line;
 use super::{Dialect, FileFaults};
@@ -146,13 +147,17 @@ fn read_variables(
     faults: &mut FileFaults<'_>,
 ) -> Result<String, ConfigError> {
     let mut rest = String::with_capacity(text.len());
+    let mut strings = StringTracker::default();
     for (index, line) in text.split_inclusive('\n').enumerate() {
-        if dialect == Dialect::Etcd3 && is_left_by_etcd(line) {
+        let is_in_string = strings.is_in_string();
+        if !is_in_string && dialect == Dialect::Etcd3 && is_left_by_etcd(line) {
             rest.push('\n');
             continue;
         }
+
         let assignment = variable_line::parse(line).filter(|(name, _)| name.starts_with("ETCD_"));
-        let Some((name, value)) = assignment else {
+        let (Some((name, value)), false) = (assignment, is_in_string) else {
+            strings.read_line(line);
             rest.push_str(line);
             continue;
         };

@@ -10,6 +10,7 @@ mod file_faults;
 pub(crate) mod flags;
 pub(crate) mod layer;
 pub(crate) mod protection;
+mod toml_strings;
 pub(super) mod unknown;
 pub(crate) mod variable_line;
 mod yaml;

@@ -1,12 +1,20 @@
 //! Lines of the form `NAME=value`. A line that a shell would read differently is an error.
 
+use super::toml_strings::StringTracker;
 use crate::util::user_file::{BOM, strip_comment};
 
 /// Joins continued assignments and drops `;` comments, as systemd does. The other lines keep their numbers.
 pub(super) fn join_lines(text: &str) -> String {
     let mut joined = String::with_capacity(text.len());
     let mut lines = text.lines().peekable();
+    let mut strings = StringTracker::default();
     while let Some(mut line) = lines.next() {
+        if strings.is_in_string() {
+            strings.read_line(line);
+            joined.extend([line, "\n"]);
+            continue;
+        }
+
         let mut count = 1;
         // With CR as its line end, a whole file would be one comment; it stays, and is refused.
         if line.trim_start().starts_with(';') && !line.contains('\r') {
@@ -24,6 +32,7 @@ pub(super) fn join_lines(text: &str) -> String {
                 (part, count) = (line, count + 1);
             }
         }
+        strings.read_line(line);
         joined.extend([line, &"\n".repeat(count)]);
     }
     if !text.ends_with('\n') {

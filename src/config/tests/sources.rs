@@ -381,6 +381,24 @@ fn valid_value(form: Form) -> BoxedStrategy<String> {
 }
 
 #[test]
+fn a_line_of_a_multi_line_string_is_no_comment_and_no_variable() {
+    for (written, value) in [
+        ("\"\"\"/a\n;b\nc\"\"\"", "/a\n;b\nc"),
+        ("'''/a\n;b'''", "/a\n;b"),
+        ("'''/a\nETCD_ADDR=b\\\nc'''", "/a\nETCD_ADDR=b\\\nc"),
+        ("\"\"\"/a\\\"\"\"\n;#'''\"\"\"\"", "/a\"\"\"\n;#'''\""),
+        ("'''/a\n;\\'''", "/a\n;\\"),
+        ("\"/a'''\"", "/a'''"),
+        ("'/a' # '''", "/a"),
+    ] {
+        let text = format!("; '''\ndata_dir = {written}\n; comment\nETCD_NAME=after\n");
+        let found = config(&[], &[], &text);
+        assert_eq!(found.data_dir.to_str(), Some(value), "{text}");
+        assert_eq!(found.name.as_str(), "after", "{text}");
+    }
+}
+
+#[test]
 fn a_printed_value_keeps_its_line_breaks() {
     for value in ["/a\n;", "/a\nETCD_NAME=b\n\"\\c"] {
         let merged = merge(&[&format!("-data-dir={value}")], &[], "").expect("readable");

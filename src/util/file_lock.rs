@@ -10,7 +10,7 @@ use std::fs::File;
 pub(crate) struct FileLock(File);
 
 impl FileLock {
-    /// Takes ownership of a file that the caller has locked.
+    /// Takes ownership of a file that the caller locks. A file without a lock is only closed on drop.
     pub(crate) fn new(locked: File) -> Self {
         Self(locked)
     }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::RebootError;
 use crate::host::atomic_file::{self, PRIVATE};
+use crate::util::file_lock::FileLock;
 
 const DIRECTORY: &str = "/var/lib/etcd-reboot";
 
@@ -70,7 +71,7 @@ impl Pending {
 
 /// An exclusive file lock on the record of the pending reboot. The kernel releases it if the process dies.
 pub(super) struct PendingFile {
-    _lock: File,
+    _lock: FileLock,
 }
 
 impl PendingFile {
@@ -89,11 +90,18 @@ impl PendingFile {
             .and_then(|()| atomic_file::sync_directory_of(Path::new(DIRECTORY)))
             .map_err(failed)?;
 
-        let lock = File::open(DIRECTORY).map_err(failed)?;
-        match lock.try_lock() {
-            Ok(()) => Ok(Some(Self { _lock: lock })),
+        File::open(DIRECTORY)
+            .and_then(Self::try_lock)
+            .map_err(failed)
+    }
+
+    fn try_lock(directory: File) -> io::Result<Option<Self>> {
+        match directory.try_lock() {
+            Ok(()) => Ok(Some(Self {
+                _lock: FileLock::new(directory),
+            })),
             Err(TryLockError::WouldBlock) => Ok(None),
-            Err(TryLockError::Error(error)) => Err(failed(error)),
+            Err(TryLockError::Error(error)) => Err(error),
         }
     }
 
@@ -128,6 +136,19 @@ mod tests {
 
     /// A reboot usually follows an upgrade, so a later release must read this.
     const FORMAT_1: &str = r#"{"format":1,"boot":"b","isCommitted":false,"id":"i","name":"w1","hasDaemon":true,"services":["/web"]}"#;
+
+    #[test]
+    fn the_lock_ends_although_a_child_has_its_descriptor() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let open = || File::open(directory.path()).expect("readable");
+        let file = open();
+        let _inherited = file.try_clone().expect("a descriptor");
+
+        let first = PendingFile::try_lock(file).expect("no error");
+        assert!(PendingFile::try_lock(open()).expect("no error").is_none());
+        drop(first);
+        assert!(PendingFile::try_lock(open()).expect("no error").is_some());
+    }
 
     #[test]
     fn format_1_is_read_and_an_unknown_one_refused() {

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 
 use crate::host::stderr;
+use crate::util::file_lock::FileLock;
 
 /// The directory of the lock file when `--root` is not given. The file is private to the superuser,
 /// so that other users cannot hold the lock.
@@ -20,7 +21,7 @@ const TEMPORARY_FILE: &str = ".etcd-cloudinit.lock";
 
 /// The file lock that prevents concurrent runs of `etcd-cloudinit`. It is released on drop.
 pub(super) struct RunLock {
-    _file: File,
+    _lock: FileLock,
     /// The lock file to remove on drop, if it is temporary.
     temporary: Option<PathBuf>,
 }
@@ -63,28 +64,28 @@ pub(super) fn take(root: &Path, is_host: bool) -> io::Result<RunLock> {
     };
 
     Ok(RunLock {
-        _file: wait_for_lock(file)?,
+        _lock: wait_for_lock(file)?,
         temporary: None,
     })
 }
 
 fn take_temporary(path: PathBuf) -> io::Result<RunLock> {
     loop {
-        let file = wait_for_lock(open(&path)?)?;
+        let lock = wait_for_lock(open(&path)?)?;
 
         // Retry if the previous holder has unlinked the file. A lock on an unlinked file would not exclude a process that
         // creates a new file at the same path.
-        let inode = file.metadata()?.ino();
+        let inode = lock.file().metadata()?.ino();
         if fs::symlink_metadata(&path).is_ok_and(|current| current.ino() == inode) {
             return Ok(RunLock {
-                _file: file,
+                _lock: lock,
                 temporary: Some(path),
             });
         }
     }
 }
 
-fn wait_for_lock(file: File) -> io::Result<File> {
+fn wait_for_lock(file: File) -> io::Result<FileLock> {
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
@@ -95,7 +96,7 @@ fn wait_for_lock(file: File) -> io::Result<File> {
         }
         Err(TryLockError::Error(error)) => return Err(error),
     }
-    Ok(file)
+    Ok(FileLock::new(file))
 }
 
 fn open(path: &Path) -> io::Result<File> {
@@ -113,6 +114,17 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
+
+    #[test]
+    fn the_lock_ends_although_a_child_has_its_descriptor() {
+        let root = tempfile::tempdir().expect("a directory");
+        let path = root.path().join("lock");
+        let file = open(&path).expect("a file");
+        let _inherited = file.try_clone().expect("a descriptor");
+
+        drop(wait_for_lock(file).expect("the lock"));
+        open(&path).expect("a file").try_lock().expect("unlocked");
+    }
 
     #[test]
     fn the_second_waits_for_the_first() {

@@ -18,6 +18,7 @@ use crate::store::encoding::hash;
 use crate::store::{self, ClusterTime, HistoryLimits, LoadedNode, Store, WallTime};
 use crate::upstream::etcd3::log::{Log, Position};
 use crate::upstream::etcd3::{self, CORRUPT, Database, Origin, VERSION_MAX, parse_version};
+use crate::util::file_lock::FileLock;
 
 /// The database, below the data directory.
 const DATABASE: &str = "member/snap/db";
@@ -37,7 +38,7 @@ pub(crate) struct Directory {
     path: PathBuf,
     log_folder: PathBuf,
     segments: Vec<PathBuf>,
-    database: Option<File>,
+    database: Option<FileLock>,
     /// Whether etcd may be writing. Otherwise `database` has a shared lock, so that no etcd can open it.
     is_live: bool,
 }
@@ -169,11 +170,13 @@ impl Directory {
             Some(Err(TryLockError::Error(error))) => return Err(failed(error)),
             Some(Ok(())) | None => {}
         }
+        let database = database.map(FileLock::new);
+
         let segments = list_files(log_folder, "wal")?;
         if segments.is_empty() {
             let snapshots = list_files(&path.join("member/snap"), "snap");
             let is_unused = snapshots.is_ok_and(|snapshots| snapshots.is_empty())
-                && database.is_none_or(|file| matches!(etcd3::has_keys(file), Ok(false)));
+                && database.is_none_or(|lock| matches!(etcd3::has_keys(lock.file()), Ok(false)));
             return (is_unused.then_some(None)).ok_or(Error::NoLog(log_folder.to_owned()));
         }
         Ok(Some(Self {
@@ -341,7 +344,13 @@ impl Directory {
     /// Returns whether an etcd has the database open. One that is starting waits for the lock, which is released at once.
     fn is_in_use(&self) -> bool {
         File::open(self.path.join(DATABASE))
-            .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+            .map(FileLock::new)
+            .is_ok_and(|probe| {
+                matches!(
+                    probe.file().try_lock_shared(),
+                    Err(TryLockError::WouldBlock)
+                )
+            })
     }
 
     fn read_log(&self) -> Result<Log<File>, Error> {
@@ -363,7 +372,7 @@ impl Directory {
     /// Reads the database that includes the snapshot at `start`.
     fn read_database(&self, start: Position, history_bytes: u64) -> Result<Database, Error> {
         let path = self.path.join(DATABASE);
-        let Some(file) = &self.database else {
+        let Some(file) = self.database.as_ref().map(FileLock::file) else {
             return Err(Error::Unsupported(format!(
                 "{} is missing. If this is the data of etcd 2, 'etcdctl export --data-dir' reads its keys, for 'etcdctl \
                  import' into a new data directory",

@@ -96,6 +96,22 @@ def test_without_prune_only_an_automatic_undo_removes_files(group):
     assert list_files(host) == ["app.conf", "extra.conf"]
 
 
+def test_the_files_that_an_event_hook_inherits_are_named(group):
+    group.change(group.to_hook(prune=True))
+    group.change(json.dumps({"key": "/config/app", "command": "true"}))
+
+    warning = f"has left {group.shared}/app.conf"
+    wait_for(lambda: warning in group.member.diagnose(), "doctor names the file", interval=0.5)
+
+
+def test_the_announcer_that_a_move_without_prune_leaves_is_named(group):
+    announcer = group.to_template(name="announce.d/shop.conf") | {"create-dirs": True}
+    group.change(group.to_hook(templates=[announcer], rollout=None, healthy_for=None))
+
+    write_private(group.hosts[0].folder / "hooks.d/hooks-from", f"prefixes: [{OTHER_HOOKS}]\n")
+    wait_for(lambda: "(the announcer etcd-announce@shop)" in group.member.diagnose(), "doctor names the announcer", interval=0.5)
+
+
 def test_a_restore_and_an_invalid_successor_retire_nothing_but_a_move_does(group):
     [host] = group.hosts
     other = to_pruning_hook(group, "other.conf")

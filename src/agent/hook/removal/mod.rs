@@ -128,7 +128,15 @@ impl Removals {
     }
 
     /// Records that a hook starts. Keeps the text of a hook file with `prune`, for its retirement.
-    pub(super) fn note_defined(&self, name: &str, hook: &Hook) {
+    pub(super) fn note_defined(&mut self, name: &str, hook: &Hook) {
+        // An event hook has no files, so those of a state hook that it replaces are leftovers.
+        if !hook.is_by_state() {
+            let was_by_state = self.notify.update(name, |status| status.progress.is_some());
+            if was_by_state || Note::read(&self.state, name).is_some() {
+                return self.note_leftovers(name);
+            }
+        }
+
         let saved = if hook.prunes && hook.source.is_none() {
             fs::read_to_string(self.directory.join(format!("{name}.yaml"))).and_then(|text| {
                 let note = Note::new(&self.directory, Definition::File(text), State::Defined);
@@ -187,6 +195,11 @@ impl Removals {
 
     /// Ends a removal. The files that still exist are leftovers from now on.
     pub(super) fn end(&mut self, name: &str) {
+        self.note_leftovers(name);
+        self.notify.remove(name);
+    }
+
+    fn note_leftovers(&mut self, name: &str) {
         let mut note = Note::new(&self.directory, Definition::Omitted, State::Ended);
         note.missed_reload = Note::read(&self.state, name).and_then(|last| last.missed_reload);
 
@@ -199,7 +212,6 @@ impl Removals {
         self.warn_if_unsaved(name, saved);
 
         self.leftovers = list_leftovers(&self.state);
-        self.notify.remove(name);
     }
 
     /// Asks the removal of a hook that is defined again to stop. Returns whether there is one.

@@ -84,6 +84,17 @@ def test_a_renamed_certificate_stays_until_nothing_names_it(programs, processes,
     assert runs == on_both("tls a.pem c.pem", "tls a.pem")
 
 
+@pytest.mark.parametrize("turns", [[], ["tls"]])
+def test_a_failed_second_run_fails_the_change_and_keeps_the_old_file(programs, processes, turns):
+    site = Site(programs, processes, turns=turns, size=1)
+    tls = {"prune": True, "check": "test -e a.pem"}
+    site.deploy(site.to_hooks(tls=tls))
+
+    printed = site.start_job(site.to_hooks(file="b.pem", tls=tls)).finish(5)
+    assert "only the removal of its old files has failed" in printed
+    assert (site.hosts[0].folder / "a.pem").read_text() == "A1"
+
+
 def test_waits_failures_undos_and_a_new_host(programs, processes):
     site = Site(programs, processes, turns=["site"])
     first, second = site.hosts

@@ -231,6 +231,8 @@ impl<'a> Judge<'a> {
             Some("it is not the only suspect")
         } else if let Some(finding) = findings.first() {
             finding.excuse
+        } else if results.iter().any(|result| self.is_failed_removal(result)) {
+            Some("only the removal of its old files has failed")
         } else if self.has_unobserved_loss() {
             Some("nothing shows that it has caused the loss of the service")
         } else if results.iter().all(|result| result.stage.is_left_out()) {
@@ -249,6 +251,19 @@ impl<'a> Judge<'a> {
         findings.iter().any(|finding| {
             finding.excuse.is_none() && finding.suspects == [Suspect::Change { id: self.id }]
         })
+    }
+
+    /// Returns whether a hook has passed with the change, and then failed its deferred removals.
+    fn is_failed_removal(&self, result: &HookResult) -> bool {
+        let hook = self.fleet.find(&result.group, &result.host);
+        let owes_removals = hook
+            .reported
+            .is_some_and(|reported| reported.progress.order.owes_removals);
+
+        owes_removals
+            && result.stage == HookStage::Failed
+            && hook.applied_index() > self.change.since
+            && hook.result().failure.is_some()
     }
 
     fn has_unobserved_loss(&self) -> bool {

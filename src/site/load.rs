@@ -12,6 +12,7 @@ use super::spelling::is_misspelling;
 use crate::fleet::history::{APPLY_BYTES_MAX, APPLY_KEYS_MAX};
 use crate::keys_file::{IncludeError, Includes};
 use crate::util::user_file::{self, SIZE_MAX};
+use crate::yaml::node::Value;
 use crate::yaml::read::read_first;
 
 const DIRECTORIES: [&str; 3] = ["group_vars", "host_vars", "services"];
@@ -57,6 +58,16 @@ pub(crate) fn find_site_file(path: &Path) -> Option<PathBuf> {
     let is_keys_file = has("keys") || has("prefix") || has("prefixes");
     let is_site = file.ends_with(SITE_FILE) || has("members") || has("groups");
     (is_site && !is_keys_file).then_some(file)
+}
+
+/// Returns whether a file has only the name of a site file, as an Ansible playbook may. An empty or
+/// unreadable file may be a damaged site.
+pub(crate) fn is_for_other_program(file: &Path) -> bool {
+    let text = user_file::read(file, SIZE_MAX).unwrap_or_default();
+    let Ok((root, _)) = read_first(&text) else {
+        return false;
+    };
+    root.value != Value::Null && root.get("members").is_none() && root.get("groups").is_none()
 }
 
 /// Reads all files that can affect the site.

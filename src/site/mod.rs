@@ -37,7 +37,9 @@ pub(crate) use compile::{Compiled, Place, compile};
 pub(crate) use diagnostic::Diagnostic;
 pub(crate) use failure::HostFailure;
 pub(crate) use inventory::{Header, parse_member_address};
-pub(crate) use load::{find_site_file, load, read_header, read_name_and_members};
+pub(crate) use load::{
+    find_site_file, is_for_other_program, load, read_header, read_name_and_members,
+};
 pub(crate) use schema::{SERVICE_SCHEMA, SITE_SCHEMA, list_schemas};
 pub(crate) use settings::NAME_RULE;
 pub(crate) use slips::loses_digits;

@@ -2,7 +2,7 @@
 
 import re
 
-from fixture.sites import MISTAKE, SiteFleet
+from fixture.sites import MISTAKE, SiteDirectory, SiteFleet
 
 
 def test_a_mistake_in_the_groups_prevents_no_undo(programs, processes):
@@ -23,3 +23,19 @@ def test_a_mistake_in_the_groups_prevents_no_undo(programs, processes):
 
     site.ctl("undo", change, "--wait")
     assert site.hosts["w1"].read("/srv/web.conf") == "one\n"
+
+
+def test_the_site_yaml_of_another_program_blocks_no_command(programs, tmp_path):
+    checkout = SiteDirectory(programs, tmp_path)
+    checkout.write("services/README", "")
+    history = ["--peers", f"unix://{tmp_path}/none", "history"]
+    unreachable = checkout.attempt(*history)
+    assert unreachable.returncode != MISTAKE, unreachable.stderr
+
+    for text in "- hosts: all\n  roles: [web]\n", "name: Manual\ntheme: plain\n":
+        checkout.write("site.yaml", text)
+        checkout.ctl(*history, status=unreachable.returncode)
+
+    for text in "", "name: [\n", "name: production\ngroups: {}\n":
+        checkout.write("site.yaml", text)
+        assert "site.yaml:" in checkout.ctl(*history, status=MISTAKE)

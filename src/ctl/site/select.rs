@@ -8,7 +8,7 @@ use super::credentials::connect_options;
 use super::locate::find_site;
 use crate::ctl::policy::{Policy, SocketUse};
 use crate::ctl::{Exit, GlobalOptions};
-use crate::site::{find_site_file, read_name_and_members};
+use crate::site::{find_site_file, is_for_other_program, read_name_and_members};
 
 /// The commands whose arguments name a site's services or changes. They must never reach another
 /// cluster by default.
@@ -41,8 +41,10 @@ pub(in crate::ctl) fn select_cluster(
     };
 
     // Ignore a site.yaml that merely lies around, such as an Ansible playbook.
-    let is_required =
-        is_explicit || (SITE_VERBS.contains(&verb) && file.with_file_name("services").is_dir());
+    let is_required = is_explicit
+        || (SITE_VERBS.contains(&verb)
+            && file.with_file_name("services").is_dir()
+            && !is_for_other_program(&file));
     let connected = read_name_and_members(&file)
         .map_err(Exit::from)
         .and_then(|header| {

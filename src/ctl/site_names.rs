@@ -36,10 +36,14 @@ pub(super) fn find_site(change: &HistoryEntry) -> Option<String> {
         sites.insert(layout::parse_key(&diff.key.to_text())?.0.to_owned());
     }
     if sites.len() > 1 {
-        None
-    } else {
-        sites.pop_first()
+        return None;
     }
+
+    // Require a generated key, because other programs may also keep their keys below `/sites`.
+    sites.pop_first().filter(|site| {
+        let mut keys = change.keys.iter();
+        keys.any(|diff| name_key(site, &diff.key.to_text()).is_some())
+    })
 }
 
 /// Does the same as [`name_keys`] for a text about a hook, if that is a site's service.
@@ -66,4 +70,30 @@ pub(super) fn name_keys_in_error(site: &str, mut exit: Exit) -> Exit {
 
 pub(super) fn abbreviate_commit(commit: &str) -> String {
     format!("commit {}", shorten_commit(commit))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fleet::history::KeyDiff;
+
+    #[test]
+    fn only_a_change_of_generated_keys_belongs_to_a_site() {
+        for (key, expected) in [
+            ("/sites/berlin/services/web/vars", Some("berlin")),
+            ("/sites/berlin/inventory/assignments", Some("berlin")),
+            ("/sites/berlin/services/web/port", None),
+            ("/sites/berlin/inventory/chairs", None),
+        ] {
+            let change = HistoryEntry {
+                api: Some(Api::V2),
+                keys: vec![KeyDiff {
+                    key: key.into(),
+                    ..KeyDiff::default()
+                }],
+                ..HistoryEntry::default()
+            };
+            assert_eq!(find_site(&change).as_deref(), expected, "{key}");
+        }
+    }
 }

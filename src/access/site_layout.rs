@@ -8,6 +8,9 @@ use super::Permissions;
 /// The directory of all sites.
 pub(crate) const SITES_PREFIX: &str = "/sites";
 
+/// The text before a site's name where the history has the name of a keys file.
+pub(crate) const FILE_LABEL: &str = "site:";
+
 const NAME_BYTES_MAX: usize = 30;
 
 /// Returns whether `name` is valid for a site, a group or a service.

@@ -26,7 +26,7 @@ pub(super) fn find_site(change: &HistoryEntry) -> Option<String> {
     let is_of_keys_file = change
         .file
         .as_ref()
-        .is_some_and(|file| !file.starts_with("site:"));
+        .is_some_and(|file| !file.starts_with(layout::FILE_LABEL));
     if change.api != Some(Api::V2) || is_of_keys_file {
         return None;
     }

@@ -79,7 +79,7 @@ pub(crate) fn split_commit(change: &HistoryEntry) -> (&str, Option<&str>) {
     let is_site = change
         .file
         .as_ref()
-        .is_some_and(|file| file.starts_with("site:"));
+        .is_some_and(|file| file.starts_with(layout::FILE_LABEL));
 
     let is_hash = |commit: &str| {
         commit

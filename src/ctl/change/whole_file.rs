@@ -15,6 +15,7 @@ use crate::ctl::session::Session;
 use crate::ctl::terminal::diff::to_safe_line;
 use crate::fleet::history::{ByteString, HistoryEntry, HistoryQuery, PlannedChange, WantedKeys};
 use crate::fleet::rollout::{ChangeOutcome, Supersession};
+use crate::fleet::site::layout;
 
 /// The number of changes in one request for the history. It is low, because they include values.
 const PAGE_SIZE: usize = 8;
@@ -33,7 +34,7 @@ pub(in crate::ctl) struct AppliedFile<'a> {
 
 impl AppliedFile<'_> {
     pub(super) fn is_site(&self) -> bool {
-        self.wanted.file.starts_with("site:")
+        self.wanted.file.starts_with(layout::FILE_LABEL)
     }
 
     /// Returns the word for what was applied.

@@ -440,7 +440,7 @@ fn to_wanted(input: &PlanInput<'_>, mut keys: Keys, bound: &Assignments) -> Want
         api: Api::V2,
         prefixes,
         keys: keys.into_iter().collect(),
-        file: format!("site:{site}"),
+        file: format!("{}{site}", layout::FILE_LABEL),
         hook_prefixes: vec![layout::hooks_prefix(site), layout::inventory_prefix(site)],
     }
 }

@@ -447,6 +447,11 @@ impl Hosts {
 }
 
 impl Host {
+    /// Returns whether the host has enrolled with a join token, and is not revoked.
+    pub(crate) fn is_valid_worker(&self) -> bool {
+        self.enrolment.token.is_some() && !self.is_revoked
+    }
+
     /// Returns whether the lifetime of its key has ended.
     pub(crate) fn is_expired(&self, now: u64) -> bool {
         self.details.expiry.is_some_and(|expiry| expiry <= now)

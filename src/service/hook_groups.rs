@@ -181,7 +181,7 @@ fn list_service_names(announcers: &[Item]) -> Vec<String> {
 fn list_worker_roles(store: &Store) -> BTreeSet<String> {
     let hosts = store.hosts().iter().map(|(_, host)| host);
     hosts
-        .filter(|host| host.enrolment.token.is_some() && !host.is_revoked)
+        .filter(|host| host.is_valid_worker())
         .map(|host| host.enrolment.identity.role.clone())
         .collect()
 }

@@ -351,7 +351,7 @@ pub(super) fn identify_sender(store: &Store, heard: &HeardReport) -> Option<Prin
         // `is_proven == None` counts as authenticated. Members of older releases authenticate the
         // host, but do not set the field.
         let is_own = is_open || heard.is_proven != Some(false);
-        let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
+        let is_worker = host.is_valid_worker();
         let identity = Arc::new(host.enrolment.identity.clone());
         return (is_own && is_worker).then_some(Principal::Host(identity));
     }

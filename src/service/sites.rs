@@ -88,7 +88,7 @@ fn list_known_hosts(store: &Store) -> BTreeMap<String, SiteHost> {
     let mut hosts = BTreeMap::new();
 
     for (name, host) in store.hosts().iter() {
-        if host.enrolment.token.is_some() && !host.is_revoked {
+        if host.is_valid_worker() {
             let identity = &host.enrolment.identity;
             let worker = SiteHost {
                 key: Some(identity.key.to_hex()),

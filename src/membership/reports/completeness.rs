@@ -57,7 +57,7 @@ impl Reports {
         let workers = store
             .hosts()
             .iter()
-            .filter(|(_, host)| host.enrolment.token.is_some() && !host.is_revoked)
+            .filter(|(_, host)| host.is_valid_worker())
             .map(|(name, _)| name);
         let mut expected = store.members().map(|member| &member.name).chain(workers);
         let table = self.lock_current_table();

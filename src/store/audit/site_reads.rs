@@ -27,9 +27,7 @@ impl Store {
         self.check_site(site)?;
         let worker = match (caller, self.hosts.get(host)) {
             (Principal::Host(identity), Some(known))
-                if known.enrolment.identity == **identity
-                    && known.enrolment.token.is_some()
-                    && !known.is_revoked =>
+                if known.enrolment.identity == **identity && known.is_valid_worker() =>
             {
                 Some(identity.to_worker(host))
             }

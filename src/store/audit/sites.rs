@@ -181,8 +181,7 @@ impl Store {
         }
 
         for (name, host) in self.hosts.iter() {
-            let is_worker = host.enrolment.token.is_some() && !host.is_revoked;
-            if is_worker
+            if host.is_valid_worker()
                 && let Some((_, target)) =
                     targets.find_worker(host.enrolment.identity.to_worker(name))
             {

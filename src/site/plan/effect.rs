@@ -347,7 +347,7 @@ fn find_text(words: Option<&[String]>) -> Option<&str> {
 }
 
 fn find_unit(hook: &Hook) -> Option<&str> {
-    let unit = hook.site.as_ref()?.unit.as_deref()?;
+    let unit = hook.site_unit()?;
     Some(unit.trim_end_matches(".service"))
 }
 

@@ -121,6 +121,11 @@ impl Hook {
         self.site.as_ref().map(|site| site.name.as_str())
     }
 
+    /// Returns the unit that a site's service restarts or reloads.
+    pub(crate) fn site_unit(&self) -> Option<&str> {
+        self.site.as_ref()?.unit.as_deref()
+    }
+
     /// Returns the services of the site whose instances the templates list.
     pub(crate) fn backends(&self) -> &[String] {
         match &self.site {

@@ -378,12 +378,7 @@ impl Attempt {
     /// to the turn's state machine.
     async fn wait_for_process(&self, activation: &mut Activation) {
         // A health check that is too slow for the announcer must not pass here either.
-        let has_announcer = self
-            .plan
-            .hook
-            .site
-            .as_ref()
-            .is_some_and(|site| site.unit.is_some());
+        let has_announcer = self.plan.hook.site_unit().is_some();
         if has_announcer && activation.turn.phase() == TurnPhase::Verifying {
             activation.process.enforce(HEALTH_TIMEOUT);
         }

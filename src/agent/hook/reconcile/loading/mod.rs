@@ -53,12 +53,7 @@ pub(super) async fn run_command(
     let dests: Vec<PathBuf> = plan.files.iter().map(|file| file.dest.clone()).collect();
     let preparing = async {
         let unread = plan.unit_files.load(&dests, &words).await;
-        if let Some(unit) = plan
-            .hook
-            .site
-            .as_ref()
-            .and_then(|site| site.unit.as_deref())
-        {
+        if let Some(unit) = plan.hook.site_unit() {
             // Clear the start limit, which would block a rollback. This fails for an unloaded unit.
             run_systemctl(&["reset-failed", "--", unit]).await;
         }

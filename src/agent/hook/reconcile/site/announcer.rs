@@ -3,9 +3,8 @@
 use std::path::Path;
 
 use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Attempt};
-use crate::agent::hook::reconcile::loading::SYSTEMD_MARKER;
 use crate::agent::hook::reconcile::output::{Content, NewFile};
-use crate::agent::hook::reconcile::owned_units::list_owned_units;
+use crate::agent::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, list_owned_units};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
 use crate::agent::hook::reconcile::storage::site::AnnouncerUnit;
@@ -69,7 +68,7 @@ impl Attempt {
             Box::pin(self.stop_units(std::slice::from_ref(&started.name))).await?;
         }
         if let Some(AnnouncerUnit { name, .. }) = &installed
-            && Path::new(SYSTEMD_MARKER).exists()
+            && has_systemd()
         {
             // Record the unit first, so that a rollback after a crash still stops or restarts it.
             self.record.site.announcer = Some(AnnouncerUnit {
@@ -131,7 +130,7 @@ impl Attempt {
         if let Some(site) = self.plan.hook.site_name() {
             if obsolete_units
                 .iter()
-                .any(|unit| unit.starts_with("etcd-announce@"))
+                .any(|unit| unit.starts_with(ANNOUNCER))
             {
                 let prefix = instances_prefix(site, &self.plan.name) + "/";
                 services.retain(|service| service.key.starts_with(&prefix));

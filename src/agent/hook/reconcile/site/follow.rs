@@ -285,8 +285,7 @@ fn with_commands_of(plan: &StatePlan, inputs: &BalancerInputs) -> StatePlan {
 
     // Skip the `systemctl enable` of the hook's command. It reloads systemd up to three times, and
     // a dead backend would get requests for those seconds.
-    let site = inputs.hook.site.as_ref();
-    Arc::make_mut(&mut plan.spec).words = match site.and_then(|site| site.unit.as_deref()) {
+    Arc::make_mut(&mut plan.spec).words = match inputs.hook.site_unit() {
         Some(unit) => Vec::from(["systemctl", "reload-or-restart", unit].map(OsString::from)),
         None => inputs.hook.words.iter().map(OsString::from).collect(),
     };

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::apply::Attempt;
+use super::apply::{ApplyError, Attempt};
 use crate::agent::hook::command::{self, CommandSpec, Outcome};
 use crate::agent::hook::reconcile::loading;
 use crate::agent::hook::shutdown::Stage;
@@ -54,8 +54,8 @@ impl TurnProcess {
         })
     }
 
-    /// Runs the hook's command outside a turn, and enforces its timeout.
-    pub(crate) async fn run_command(attempt: &Attempt) -> Outcome {
+    /// Runs the hook's command as a reload outside a turn, and enforces its timeout.
+    pub(crate) async fn reload(attempt: &Attempt) -> Result<(), ApplyError> {
         let limit = attempt.plan.spec.timeout;
         let mut process = Self::start_command(attempt);
 
@@ -64,8 +64,10 @@ impl TurnProcess {
                 process.enforce(limit);
             }
             let stage = *attempt.stage.borrow();
-            if let Some(outcome) = process.wait(stage).await {
-                return outcome;
+            match process.wait(stage).await {
+                Some(outcome) if outcome.is_success() => return Ok(()),
+                Some(outcome) => return Err(ApplyError::Command("the reload".to_owned(), outcome)),
+                None => {}
             }
         }
     }

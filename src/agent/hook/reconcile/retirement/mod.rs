@@ -319,12 +319,7 @@ impl Retirement {
     /// Runs a reload, and waits until a balancer has loaded or rejected its configuration.
     async fn run_reload(&mut self, spec: Arc<CommandSpec>) -> Result<(), ApplyError> {
         Arc::make_mut(&mut self.attempt.plan).spec = spec;
-
-        let outcome = TurnProcess::run_command(&self.attempt).await;
-        if outcome.is_success() {
-            return Ok(());
-        }
-        Err(ApplyError::Command("the reload".to_owned(), outcome))
+        TurnProcess::reload(&self.attempt).await
     }
 }
 

@@ -197,7 +197,7 @@ impl Attempt {
         self.replace_lists(files).await?;
         self.record.site.backends = lists;
 
-        self.reload().await?;
+        TurnProcess::reload(self).await?;
         self.record.site.owes_reload = false;
         Ok(())
     }
@@ -228,14 +228,6 @@ impl Attempt {
         }
         self.record.files.extend(digests);
         Ok(())
-    }
-
-    async fn reload(&self) -> Result<(), ApplyError> {
-        let outcome = TurnProcess::run_command(self).await;
-        if outcome.is_success() {
-            return Ok(());
-        }
-        Err(ApplyError::Command(String::from("the reload"), outcome))
     }
 
     /// Puts the recorded instances into the last good files, so that a rollback keeps them.

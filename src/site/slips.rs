@@ -132,11 +132,20 @@ impl Definitions<'_> {
 
     /// Returns the remedy for an unused variable that was evidently meant as something else.
     fn explain_unused(&self, name: &str) -> Option<String> {
-        if self.is_defaults()
-            || (self.used.contains("hostvars") && self.sources.count_mentions(name) > 1)
-        {
+        if self.is_defaults() {
             return None;
         }
+        let remedy = self.guess_intent(name)?;
+
+        // Test this last, because it searches all files of the site.
+        if self.used.contains("hostvars") && self.sources.count_mentions(name) > 1 {
+            return None;
+        }
+        Some(remedy)
+    }
+
+    /// Returns the remedy if `name` looks like a setting, an assignment or a typing error.
+    fn guess_intent(&self, name: &str) -> Option<String> {
         if self.is_site_file()
             && GROUP
                 .iter()

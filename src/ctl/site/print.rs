@@ -1,5 +1,7 @@
 //! Formats a site's plan as text and as JSON.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use super::comparison::Comparison;
@@ -13,6 +15,9 @@ use crate::site::Diagnostic;
 use crate::site::plan::{
     Action, CommandKind, FileChange, Plan, PlannedCommand, RightsChange, ServiceChange,
 };
+
+/// The first host whose entry has shown a change, by service and change.
+type ShownFiles<'a> = BTreeMap<(&'a str, &'a FileChange), &'a str>;
 
 /// Prints the warnings to stderr, and adds the plan to `report`.
 pub(super) fn report_plan(
@@ -74,8 +79,10 @@ pub(super) fn format_plan(comparison: &Comparison) -> String {
     lines.extend(plan.waits.iter().map(|wait| format!("wait: {wait}")));
     lines.extend(list_notes(plan).iter().map(|note| format!("note: {note}")));
 
-    let changes = plan.changes.iter().map(format_change);
-    changes
+    let mut shown = ShownFiles::new();
+    plan.changes
+        .iter()
+        .map(|change| format_change(change, &mut shown))
         .chain(lines.iter().map(|line| to_line(line)))
         .collect()
 }
@@ -94,7 +101,7 @@ fn list_notes(plan: &Plan) -> Vec<&str> {
         .collect()
 }
 
-fn format_change(change: &ServiceChange) -> String {
+fn format_change<'a>(change: &'a ServiceChange, shown: &mut ShownFiles<'a>) -> String {
     let effect = &change.effect;
     let remark = match effect.action {
         Action::Add => " (new)",
@@ -116,8 +123,25 @@ fn format_change(change: &ServiceChange) -> String {
         .iter()
         .partition(|command| matches!(command.kind, CommandKind::Prepare | CommandKind::Stop));
     text.extend(early.into_iter().map(format_command));
-    text.extend(effect.files.iter().map(format_file));
+    text += &format_files(change, shown);
     text.extend(late.into_iter().map(format_command));
+    text
+}
+
+/// Formats the files of an entry, without the diffs that an earlier entry of the service has shown.
+fn format_files<'a>(change: &'a ServiceChange, shown: &mut ShownFiles<'a>) -> String {
+    let host = change.hosts.first().map_or("", String::as_str);
+    let mut text = String::new();
+
+    for file in &change.effect.files {
+        let first = *shown.entry((change.service.as_str(), file)).or_insert(host);
+        text += &format_file(file);
+        match &file.diff {
+            Some(diff) if first == host => text += &indent_safely(diff),
+            Some(_) => text += &to_line(&format!("    (as on {first})")),
+            None => {}
+        }
+    }
     text
 }
 
@@ -134,7 +158,7 @@ fn format_file(file: &FileChange) -> String {
     if !remarks.is_empty() {
         line += &format!("  ({})", remarks.join("; "));
     }
-    to_line(&line) + &indent_safely(file.diff.as_deref().unwrap_or_default())
+    to_line(&line)
 }
 
 fn format_command(command: &PlannedCommand) -> String {

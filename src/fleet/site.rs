@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::history::ByteString;
 use super::hook_keys::HookKeys;
+use super::report::KeptMode;
 pub(crate) use crate::access::site_layout as layout;
 
 /// The path below which `NAME` serves a [`SiteStatus`], and `NAME/keys` a [`StoredSite`].
@@ -71,6 +72,8 @@ pub(crate) struct SiteHost {
     pub(crate) in_force: BTreeSet<String>,
     /// The names of the host's hooks that do not come from the site.
     pub(crate) other_hooks: BTreeSet<String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) kept_modes: Vec<KeptMode>,
 }
 
 /// The keys of a site at one index.

@@ -128,7 +128,9 @@ fn add_report(host: &mut SiteHost, report: &Report, site: &str) {
     }
     for hook in &report.items.hooks {
         let is_of_site = hook.source == Some(layout::hook_key(site, &hook.name));
-        if hook.hooks_from.is_none() && !is_of_site {
+        if is_of_site {
+            host.kept_modes.extend_from_slice(&hook.notices.kept_modes);
+        } else if hook.hooks_from.is_none() {
             host.other_hooks.insert(hook.name.clone());
         }
     }

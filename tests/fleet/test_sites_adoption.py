@@ -6,7 +6,7 @@ import shutil
 import pytest
 from fixture.fleet import write_private
 from fixture.processes import wait_for
-from fixture.sites import FAILED, UNIT, SiteFleet, read_tree, to_step
+from fixture.sites import FAILED, REFUSED, UNIT, SiteFleet, read_tree, to_step
 
 GROUPS = {"web": {"hosts": ["w1"], "services": ["web"]}}
 
@@ -32,7 +32,13 @@ def test_a_running_service_is_adopted_only_with_equal_files_and_outlasts_the_sit
     wait_for(lambda: "edited by hand" in site.attempt("site", "diff", "w1").stdout, "the diff is shown", interval=0.5)
 
     site.write("services/web/files/srv/web.conf", "edited by hand\n")
-    assert site.apply() == {"w1": "unchanged"}
+    printed = site.ctl("apply", ".")
+    assert "w1  unchanged" in printed
+    assert "/srv/web.conf has mode 0600 on w1, but the site would create it readable by all" in printed
+    assert '/srv/web.conf: {owner: "root:root", mode: "0600"}' in site.ctl("plan", ".", "--strict", status=REFUSED)
+
+    site.write_service("web", {}, restart="web", files={"/srv/web.conf": {"owner": "root:root", "mode": "0600"}})
+    assert "w1  unchanged" in site.ctl("apply", ".", "--strict")
 
     site.write_groups({"web": {"hosts": ["w1"]}})
     shutil.rmtree(site.path / "services/web")

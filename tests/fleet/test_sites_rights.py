@@ -98,6 +98,23 @@ def test_no_plan_or_log_shows_a_secret(site):
     assert [log.name for log in site.processes.folder.glob("*.log") if MARK.encode() in log.read_bytes()] == []
 
 
+def test_a_secret_in_an_adopted_public_file_is_hidden_or_reported(site):
+    srv = site.hosts["w1"].root / "srv"
+    for name, text in {"equal": SECRETS["password"], "later": "plain", "replaced": "old"}.items():
+        (srv / name).write_text(text)
+        (srv / name).chmod(0o644)
+
+    sources = {"/srv/equal.j2": "{{ password }}", "/srv/later.j2": "plain", "/srv/replaced.j2": "{{ password }}"}
+    site.write_service("web", sources, secrets=["password"], overwrite=True)
+    [finding] = site.read_json("apply", ".")["adoptionFindings"]
+    assert "/srv/equal has mode 0644 on w1, so all users can read its secret" in finding["message"]
+
+    settings = {"/srv/equal": {"mode": "0640"}}
+    site.write_service("web", {"/srv/later.j2": "{{ password }}"}, secrets=["password"], files=settings)
+    site.ctl("apply", ".", "--strict")
+    assert [(srv / name).stat().st_mode & 0o777 for name in ("equal", "later", "replaced")] == [0o640, 0o600, 0o640]
+
+
 def test_empty_input_for_secrets_changes_nothing(site):
     site.replace("services/web/files/srv/web.env.j2", "A=", "C=")
     assert "empty" in site.ctl("apply", ".", secrets={}, status=MISTAKE)

@@ -11,7 +11,7 @@ use super::credentials::connect_options;
 use super::input::{LoadedSite, allow_missing_option, hosts_option, refuse_flags, secrets_option};
 use super::output::fold_repeats;
 use super::print::report_plan;
-use super::{consent, failure, results, status};
+use super::{adoption, consent, failure, results, status};
 use crate::api::Api;
 use crate::ctl::change::{
     AppliedFile, ChangeReport, ChangeWait, PendingWrite, QueueWait, Verb, apply as keys_apply,
@@ -304,6 +304,13 @@ impl<'a> SiteJob<'a> {
             // Without a change, nothing has checked the health of the services.
             Box::pin(status::warn_of_problems(session, self.site.name())).await;
         }
+        Box::pin(adoption::report_modes(
+            session,
+            &self.site,
+            comparison,
+            &mut self.report,
+        ))
+        .await?;
         results::report_hosts(comparison, &outcome, &mut self.report)
     }
 }

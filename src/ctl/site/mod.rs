@@ -2,8 +2,9 @@
 //!
 //! - `locate` finds the site of a command, and `credentials` connects to its cluster.
 //! - `input` reads the site and its secrets, `comparison` plans against the cluster, and `print` formats the plan.
-//! - `consent` and `commit` guard an apply, and `results` reports it.
+//! - `consent` and `commit` guard an apply, and `results` and `adoption` report it.
 
+mod adoption;
 pub(super) mod apply;
 mod commit;
 mod comparison;

@@ -11,6 +11,11 @@ use super::{DETAIL_BYTES_MAX, NAME_BYTES_MAX, clean, format_time};
 /// files.
 const NOTICES_MAX: usize = 8;
 
+/// The maximum number of [`KeptMode`] notices of a hook. The rest follow once these are resolved.
+const KEPT_MODES_MAX: usize = 32;
+
+const WORLD_READABLE: u32 = 0o004;
+
 /// The time, in seconds, for which a hook warns that another program has edited a rendered file. If
 /// the hook has not restored the file, the warning stays beyond this time.
 const DRIFT_WARNS_FOR: i64 = 24 * 3600;
@@ -28,6 +33,18 @@ pub(crate) struct Notices {
     /// Whether the hook has yet to render its files, so that warnings may be missing or outdated.
     #[serde(rename = "warningsPending", skip_serializing_if = "Not::not")]
     pub(crate) is_pending: bool,
+    /// The files that a site's `plan` and `apply` warn of.
+    #[serde(rename = "keptModes", skip_serializing_if = "Vec::is_empty")]
+    pub(crate) kept_modes: Vec<KeptMode>,
+}
+
+/// A site's file that is private although its `default-mode` is world-readable, or the reverse.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct KeptMode {
+    pub(crate) path: String,
+    pub(crate) mode: u32,
+    /// The file's owner, as `USER:GROUP`.
+    pub(crate) owner: String,
 }
 
 /// A change or removal of a rendered file by another program.
@@ -70,6 +87,23 @@ impl Notices {
         for drift in &mut self.drift {
             clean(&mut drift.path, NAME_BYTES_MAX);
         }
+
+        self.kept_modes.truncate(KEPT_MODES_MAX);
+        for kept in &mut self.kept_modes {
+            clean(&mut kept.path, DETAIL_BYTES_MAX);
+            clean(&mut kept.owner, NAME_BYTES_MAX);
+        }
+    }
+}
+
+impl KeptMode {
+    /// Returns whether exactly one of the two modes is world-readable.
+    pub(crate) fn contradicts(mode: u32, default: u32) -> bool {
+        ((mode ^ default) & WORLD_READABLE) != 0
+    }
+
+    pub(crate) fn is_world_readable(&self) -> bool {
+        (self.mode & WORLD_READABLE) != 0
     }
 }
 

@@ -7,7 +7,7 @@
 //! - `binding` matches the site's targets with the cluster's hosts.
 //! - `secrets` merges the supplied secrets with the stored ones.
 //! - `version` parses a site's keys, and `rendering` renders a service for one host.
-//! - `inspection` checks the rendered files.
+//! - `inspection` checks the rendered files, and `modes` the modes that hosts have kept.
 //! - `effect` compares two renderings.
 //! - `order` finds the waits, and the balancers that follow.
 //! - `takeover` refuses the renames and adoptions that need an apply of their own.
@@ -17,6 +17,7 @@ mod binding;
 mod effect;
 mod inspection;
 mod model;
+mod modes;
 mod offline;
 mod order;
 mod planner;
@@ -32,5 +33,6 @@ pub(crate) use binding::list_missing;
 pub(crate) use model::{
     Action, CommandKind, FileChange, Plan, PlanInput, PlannedCommand, RightsChange, ServiceChange,
 };
+pub(crate) use modes::warn_of_kept_modes;
 pub(crate) use offline::render_site;
 pub(crate) use planner::plan;

@@ -8,7 +8,7 @@ use super::model::{Action, Effect, Plan, PlanInput, ServiceChange};
 use super::order::Transition;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
-use super::{binding, secrets, takeover};
+use super::{binding, modes, secrets, takeover};
 use crate::api::Api;
 use crate::fleet::history::WantedKeys;
 use crate::fleet::site::{Assignments, layout};
@@ -22,9 +22,6 @@ const BEHIND: &str = "the host has not applied the stored version";
 const BROKEN: &str = "the stored version cannot be rendered";
 const TAKEN_OVER: &str = "it comes from another service, and stays if it is equal";
 const HANDED_OVER: &str = "another service takes it over";
-
-const ADOPTED_MODE: &str =
-    "a host that already has an equal file with a secret keeps its mode; set `mode` to enforce one";
 
 struct Planner<'a> {
     input: &'a PlanInput<'a>,
@@ -87,6 +84,7 @@ pub(crate) fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diag
     plan.notes.extend(transition.note_unbalanced_restarts());
     plan.rights = binding::compare_rights(&stored, &bound);
     plan.warnings = findings;
+    plan.warnings.extend(modes::warn_of_kept_modes(input));
     plan.missing_secrets = merged.missing;
     plan.notes.extend(describe_hosts(input, &stored, &bound));
     plan.hosts = old.hosts.keys().chain(new.hosts.keys()).cloned().collect();
@@ -222,7 +220,7 @@ impl Planner<'_> {
             }
 
             self.mark_handovers(&new.name, host, &mut effect);
-            self.note_adoption(&new.name, host, &effect, &after);
+            self.note_adoption(&new.name, host, &effect);
             if !effect.is_empty() {
                 effects.entry(effect).or_default().push(host.clone());
             }
@@ -351,13 +349,7 @@ impl Planner<'_> {
         }
     }
 
-    fn note_adoption(
-        &mut self,
-        service: &str,
-        host: &str,
-        effect: &Effect,
-        after: &HostRendering<'_>,
-    ) {
+    fn note_adoption(&mut self, service: &str, host: &str, effect: &Effect) {
         let host = self.input.status.hosts.get(host);
         if effect.action == Action::Add
             && host.is_some_and(|host| host.other_hooks.contains(service))
@@ -365,15 +357,6 @@ impl Planner<'_> {
             self.add_note(format!(
                 "the service {service} replaces the hook of that name; delete the hook afterwards"
             ));
-        }
-
-        let added = effect
-            .files
-            .iter()
-            .filter(|file| file.action == Action::Add);
-        let mut paths = added.filter_map(|file| after.paths.get(&file.path));
-        if paths.any(|path| path.has_secret && path.rendered.mode.is_none()) {
-            self.add_note(ADOPTED_MODE.to_owned());
         }
     }
 

@@ -2,10 +2,13 @@
 
 use std::os::unix::fs::MetadataExt;
 
+use nix::unistd::{Gid, Group, Uid, User};
+
 use crate::agent::hook::reconcile::link::{self, OTHERS};
 use crate::agent::hook::reconcile::output::Rendered;
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
+use crate::fleet::report::KeptMode;
 use crate::host::atomic_file::MODE_BITS;
 
 /// Sets the mode of each file in `paths` that has a default, according to the file on disk.
@@ -24,6 +27,34 @@ pub(crate) fn apply_default_modes(plan: &StatePlan, record: &RenderRecord, paths
         let earlier = previous.and_then(|previous| previous.hook.find_default_mode(&path.dest));
         path.mode = Some(choose_mode(present, earlier, default, !path.is_in_place()));
     }
+}
+
+/// Lists the files whose mode on disk contradicts their default.
+pub(crate) fn list_kept_modes(plan: &StatePlan) -> Vec<KeptMode> {
+    let mut kept = Vec::new();
+
+    for (dest, default) in plan.hook.site.iter().flat_map(|site| &site.default_modes) {
+        if let Ok(found) = dest.metadata()
+            && KeptMode::contradicts(found.mode(), *default)
+        {
+            kept.push(KeptMode {
+                path: dest.display().to_string(),
+                mode: found.mode() & MODE_BITS,
+                owner: format_owner(found.uid(), found.gid()),
+            });
+        }
+    }
+    kept
+}
+
+fn format_owner(user_id: u32, group_id: u32) -> String {
+    let user = User::from_uid(Uid::from_raw(user_id)).ok().flatten();
+    let group = Group::from_gid(Gid::from_raw(group_id)).ok().flatten();
+    format!(
+        "{}:{}",
+        user.map_or_else(|| user_id.to_string(), |user| user.name),
+        group.map_or_else(|| group_id.to_string(), |group| group.name)
+    )
 }
 
 fn choose_mode(

@@ -2,6 +2,7 @@
 //! change's outcome from these reports.
 
 use super::Guard;
+use crate::agent::hook::reconcile::site::modes::list_kept_modes;
 use crate::fleet::rollout::progress::HookProgress;
 
 impl Guard {
@@ -20,6 +21,12 @@ impl Guard {
     pub(super) fn update_progress(&self, change: impl FnOnce(&mut HookProgress)) {
         let is_of_site = self.attempt.plan.hook.site.is_some();
         self.update(|status| {
+            // Send the modes in the report that ends a change, so that `apply` can warn of them.
+            // Until the hook has passed, they may be those of its previous version.
+            if self.attempt.record.hook == self.attempt.plan.hook.source {
+                status.notices.kept_modes = list_kept_modes(&self.attempt.plan);
+            }
+
             if let Some(progress) = &mut status.progress {
                 let applied_before = progress.applied;
                 if is_of_site {

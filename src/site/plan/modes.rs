@@ -1,0 +1,58 @@
+//! Warns of adopted files that are private on a host but not in the site, or the reverse.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::binding;
+use super::model::PlanInput;
+use super::version::{Fault, SiteVersion};
+use crate::fleet::report::KeptMode;
+use crate::review::join_names;
+use crate::site::Diagnostic;
+
+/// Returns a warning for each mode that hosts have kept, unless the compiled site now sets one.
+pub(crate) fn warn_of_kept_modes(input: &PlanInput<'_>) -> Vec<Diagnostic> {
+    let hosts = &input.status.hosts;
+    if hosts.values().all(|host| host.kept_modes.is_empty()) {
+        return Vec::new();
+    }
+
+    let bound = binding::bind(input, &binding::read_stored(input));
+    let site = SiteVersion::parse(&input.compiled.keys, &bound, input.status);
+    let mut found: BTreeMap<(String, &KeptMode), Vec<&str>> = BTreeMap::new();
+    for service in site.services.values() {
+        for (name, target) in &service.hosts {
+            let Some((host, hook)) = hosts.get(name).zip(service.find_hook(target)) else {
+                continue;
+            };
+
+            for kept in &host.kept_modes {
+                let default = hook.find_default_mode(Path::new(&kept.path));
+                if default.is_some_and(|default| KeptMode::contradicts(kept.mode, default)) {
+                    let names = found.entry((service.hook_key(), kept)).or_default();
+                    names.push(name.as_str());
+                }
+            }
+        }
+    }
+
+    let warnings = found.into_iter().map(|((key, kept), names)| Diagnostic {
+        is_error: false,
+        ..Fault::new(&key, &describe(kept, &join_names(names))).locate(input.compiled)
+    });
+    warnings.collect()
+}
+
+fn describe(kept: &KeptMode, hosts: &str) -> String {
+    let KeptMode { path, mode, owner } = kept;
+    let risk = if kept.is_world_readable() {
+        "so all users can read its secret"
+    } else {
+        "but the site would create it readable by all on a new host"
+    };
+
+    let private = mode & !0o007;
+    format!(
+        "{path} has mode {mode:04o} on {hosts}, {risk}; add to `files`: {path}: {{owner: \"{owner}\", mode: \"{private:04o}\"}}"
+    )
+}

@@ -130,3 +130,24 @@ def test_a_restart_waits_for_the_first_turn_of_a_renamed_balancer(programs, proc
         output.result()
 
     wait_for(lambda: site.list_pages("w3") == {"two w1", "two w2"}, "both instances get requests")
+
+
+def test_a_stopped_instance_is_shown_and_the_last_one_waits_for_it(programs, processes):
+    site = BalancedSite(programs, processes, ["w1", "w2"])
+    w1, w2 = site.hosts.values()
+    site.place(job=["w1", "w2"])
+    site.write_service("job", {"/srv/job.j2": "{{ version }}"}, restart="job")
+    site.apply()
+
+    w1.run("systemctl", "stop", "job")
+    wait_for(lambda: "w1 is down: it was stopped" in site.attempt("status", ".").stdout, "status shows it", interval=0.5)
+
+    # The time limit exceeds the 7 s after which the cluster forgets a stopped instance outside a site.
+    site.write("host_vars/w2.yml", {"version": "two"})
+    site.ctl("apply", ".", "--timeout", "10", status=FAILED)
+    wait_for(lambda: "rollout override w2" in site.attempt("status", ".").stdout, "w2 is stuck", interval=0.5)
+    assert w2.read("/srv/job") == "one"
+
+    site.ctl("restart", "job")
+    assert "job" in w1.list_units()
+    assert w2.read("/srv/job") == "two"

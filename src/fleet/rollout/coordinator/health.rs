@@ -292,8 +292,10 @@ fn observe_instance(
                 (participant.is_changing() || participant.is_broken())
                     && participant.hook.affects(key, &instance)
             });
+        // A site states where its services run, so a stop does not reduce their instances.
         !is_in_turn_or_reboot()
             && !owes_role
+            && !state.is_declared_by_site(host, key)
             && timers.elapsed(Timer::Stopped(host.to_owned(), key.to_owned())) >= STOP_GRACE
     } else if instance.health == Health::TakenOver && announcer.is_none() {
         !is_in_turn_or_reboot() && !evidence.is_announced(key)

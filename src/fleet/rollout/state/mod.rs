@@ -28,6 +28,7 @@ pub(crate) use self::participant::{
 pub(crate) use self::rollout::{Pause, PausedUndo, RecoveryFailure, Rollout, RolloutState};
 pub(crate) use self::table::{RecordName, RecordTable, RecordUpdate};
 use super::{Cause, Group};
+use crate::access::site_layout;
 use crate::api::Api;
 
 /// The replicated records of a cluster's rollouts, drains, reboots and known service instances.
@@ -172,6 +173,18 @@ impl FleetState {
 
     pub(crate) fn instance(&self, host: &str, key: &str) -> Option<&ServiceInstance> {
         self.hosts.get(host)?.instances.get(key)
+    }
+
+    /// Returns whether `key` is the instance of a site's service that `host` still runs with a unit.
+    pub(crate) fn is_declared_by_site(&self, host: &str, key: &str) -> bool {
+        let path = format!("/{key}");
+        let Some((site, service, _)) = site_layout::parse_instance_key(&path) else {
+            return false;
+        };
+
+        self.participant(host, &Group::of_service(site, service))
+            .zip(self.instance(host, key))
+            .is_some_and(|(participant, instance)| participant.hook.affects(key, instance))
     }
 
     /// Returns the service instances on `host` that the hook's command could disrupt.

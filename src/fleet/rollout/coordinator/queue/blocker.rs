@@ -280,7 +280,7 @@ pub(crate) fn describe_health(host: &str, instance: &str, health: Health) -> Str
         Health::Settling => "has not reached its followers yet",
         Health::Suspect => "is not confirmed by its health check",
         Health::Failed => "is down",
-        Health::Stopped => "was just stopped",
+        Health::Stopped => "was stopped",
         Health::Healthy => "is not ready yet",
         Health::Disconnected | Health::Withdrawn | Health::TakenOver | Health::Released => {
             "is not announced"

@@ -201,7 +201,7 @@ impl Kind {
             }
             Self::Mode => "octal permissions in quotes, such as \"0640\"",
             Self::Owner => "USER, USER:GROUP or :GROUP",
-            Self::Link => "the path to which the link points",
+            Self::Link => "the path to which the link points, with variables as {{ name }}",
         }
     }
 
@@ -238,7 +238,7 @@ impl Kind {
             Self::Mode => (is_string && is_mode(text)).then(|| format!("{text:0>4}")),
             Self::Owner => keep_if(is_owner(text)),
             Self::Link => {
-                keep_if(is_literal_line(text) && (is_string || parse_bool(text).is_none()))
+                keep_if(is_literal_path(text) && (is_string || parse_bool(text).is_none()))
             }
         }
     }
@@ -250,7 +250,12 @@ pub(super) fn has_template(text: &str) -> bool {
 
 pub(super) fn is_path(text: &str) -> bool {
     let is_clean = |rest: &str| rest.split('/').all(|name| !matches!(name, "" | "." | ".."));
-    is_literal_line(text) && text.strip_prefix('/').is_some_and(is_clean)
+    is_literal_path(text) && text.strip_prefix('/').is_some_and(is_clean)
+}
+
+/// Returns whether `text` has neither a tag of Jinja nor a placeholder such as `${host}`.
+fn is_literal_path(text: &str) -> bool {
+    is_literal_line(text) && !text.contains("${")
 }
 
 fn is_literal_line(text: &str) -> bool {

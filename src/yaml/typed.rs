@@ -213,6 +213,11 @@ impl Reader {
                     "is encrypted by Ansible Vault; store the secret in a key, and read it with `get`",
                 );
             }
+            None if self.templates == Templates::Marked && text.starts_with("ENC[AES256_GCM,") => {
+                return unusable(
+                    "is encrypted by sops; list it in `secrets`, and pass its plain text to `--secrets`",
+                );
+            }
             None | Some("!!str") if self.templates == Templates::Marked && has_template(text) => {
                 Some(Typed::Template(text.to_owned()))
             }

@@ -48,6 +48,7 @@ EDITS = {
         ("nginx -t", "yes"), ("nginx -t", "[nginx, -t]"), ("reload", "restart"), ("/etc", "etc"),
         ("reload: nginx", "reload: ngnix"), ("reload: nginx", "reload: Nginx"),
         ("nginx -t", "nginx -t -c %s"), ("nginx -t", "validate --config=%s"),
+        ("default", "${host}"), ("absent: true", "link: '/srv/${host}'"),
         ("absent: true", "state: absent"), ("{absent: true}", "absent"), ("absent: true", "link: default"),
         ("absent: true", "directory: true, mode: '0644'"), ("absent: true", "directory: true, mode: u+rwx"),
     ],
@@ -70,6 +71,7 @@ EDITS = {
 # A new file, whose last line is wrong.
 ADDITIONS = [
     (VAULT, CIPHERTEXT), ("services/shop/vars.yml", CIPHERTEXT),
+    (VARS, "version: ENC[AES256_GCM,data:YQ==,iv:YQ==,tag:YQ==,type:str]"), (FILES + "/srv/${host}", "a"),
     (VARS, "verison: 2"), (VARS, "VERSION: 2"), (VARS, "version=2"), (VARS, "- version: 2"), (VARS, "version: 1.10"),
     (VARS, "version: 2\nversion: 3"), (VARS, "vars: {version: 2}"), (VARS, "version: {{ a }}"), (VARS, "groups: []"),
     (VARS, "version: '{{ release }}'"), (VARS, "version: '{{ version }}-1'"), (VARS, "version: '{{ release'"),

@@ -159,6 +159,12 @@ def test_a_wrong_secret_is_refused_and_not_shown(site, text):
     assert "1234" not in check_refused(site, file, 1, "--secrets", "secrets")
 
 
+def test_a_command_for_other_input_names_the_right_one(site):
+    assert "etcdctl plan" in site.ctl("diff", ".", status=MISTAKE)
+    assert "is not a site" in site.ctl("apply", "services", status=MISTAKE)
+    assert "etcdctl render" in site.ctl("hook", "check", "web/hook.yaml", status=MISTAKE)
+
+
 def test_a_value_of_a_group_must_not_lose_to_that_for_all_hosts(site):
     site.write("group_vars/all.yml", "version: 1.0.0")
     assert "move it to group_vars/web.yml" in check_refused(site, SITE, 4)

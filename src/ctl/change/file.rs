@@ -19,6 +19,7 @@ use crate::fleet::history::{ChangeRefusal, KeyDiff, PlannedChange, WantedKeys};
 use crate::fleet::hook_keys::HookGroup;
 use crate::host::stderr;
 use crate::keys_file::KeysFile;
+use crate::site::find_site_file;
 use crate::util::plural::counted;
 
 #[derive(Args)]
@@ -43,6 +44,15 @@ pub(super) struct LoadedKeys<'a> {
 impl KeysFileFlags {
     /// Parses the keys file and prints its warnings, without contacting the cluster.
     pub(super) fn load(&self, global: &GlobalOptions) -> Result<LoadedKeys<'_>, Exit> {
+        if self.file.is_dir() {
+            let cause = if find_site_file(&self.file).is_some() {
+                "this is a site; use etcdctl plan to see what would change"
+            } else {
+                "this directory is not a site; name a keys file or a site file, or run etcdctl init"
+            };
+            return Err(Exit::usage(locate(&self.file, None, cause)));
+        }
+
         let file = KeysFile::read(&self.file)
             .map_err(|error| Exit::usage(locate(&self.file, error.line, &error.to_string())))?;
 

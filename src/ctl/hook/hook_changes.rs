@@ -21,8 +21,10 @@ pub(crate) async fn render_changes(
     changes: &[KeyChange<'_>],
     shows_values: bool,
 ) -> Result<String, Exit> {
-    let mut hooks =
-        HookDirectory::open(directory).map_err(|error| Exit::plain(1, error.to_string()))?;
+    let mut hooks = HookDirectory::open(directory).map_err(|error| {
+        let advice = "--render uses the hooks of this host; for another host, use etcdctl render";
+        Exit::plain(1, format!("{error}\n{advice}"))
+    })?;
 
     add_changed_key_hooks(
         &mut hooks,

@@ -191,6 +191,7 @@ fn state_option() -> Arg {
 pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     match matches.subcommand() {
         Some(("check", matches)) => {
+            refuse_paths(matches)?;
             let state = state_directory(matches);
             let hooks = open_all(matches, &state)?;
             let errors = if matches.contains_id("name") {
@@ -242,6 +243,18 @@ pub(super) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         _ => Err(Exit::usage(
             "hook: expected accept, check, convert, list, metrics, new, retry, run, status or write",
         )),
+    }
+}
+
+/// Refuses a file in place of a hook's name, and names the commands that check files.
+fn refuse_paths(matches: &ArgMatches) -> Result<(), Exit> {
+    let mut names = matches.get_many::<String>("name").into_iter().flatten();
+    match names.find(|name| name.contains('/')) {
+        Some(path) => Err(Exit::usage(format!(
+            "{path} is a path, but hook check takes the names of the hooks in --dir; \
+             to check a hook from git, run etcdctl diff or etcdctl render with its keys file"
+        ))),
+        None => Ok(()),
     }
 }
 

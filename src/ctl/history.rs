@@ -36,7 +36,7 @@ const LIMIT_DEFAULT: usize = 100;
 #[command(
     name = "history",
     about = "Show who changed keys or administered the cluster, and when.",
-    after_help = "Example: etcdctl history /config/app\n\
+    after_help = "Examples:\n  etcdctl history shop\n  etcdctl history /config/app\n  etcdctl history --show 14\n\n\
                   Keys are recorded below tracked prefixes; apply tracks its own. Only root sees administration."
 )]
 struct HistoryArgs {

@@ -18,7 +18,7 @@ use crate::fleet::rollout::{Group, ListedRollout, Overview, RestartRequest};
 
 pub(crate) fn command() -> Command {
     Command::new("restart")
-        .about("Run a hook's command on its hosts in turns, without a change of files.")
+        .about("Restart a site's service, or run a hook's command, on its hosts in turns.")
         .after_help(
             "Example: etcdctl restart web\n\
              Exits with 5, and names the hosts that have not restarted, if one fails, is drained or silent, or the time is over.\n\

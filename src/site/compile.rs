@@ -15,7 +15,7 @@ use super::resolve::{Resolved, Scope};
 use super::service::{Service, read_services};
 use super::sources::{SITE_FILE, Sources};
 use super::variables::{Variables, locate_computed, read_mappings, refuse_encrypted};
-use super::{conflicts, slips, unread};
+use super::{conflicts, foreign, slips, unread};
 use crate::fleet::history::{APPLY_BYTES_MAX, ByteString};
 use crate::fleet::site::{Assignment, Assignments, layout};
 use crate::template::sandbox::Batch;
@@ -66,10 +66,11 @@ struct Places {
 pub(crate) fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     let mut findings = Findings::default();
     let inventory = Inventory::read(sources, &sources.site_file, &mut findings);
+    let others = Inventory::read_others(sources);
+    findings.ignore(foreign::list_files(sources, &inventory, &others));
     let services = read_services(sources, &mut findings);
     findings.check()?;
 
-    let others = Inventory::read_others(sources);
     let variables = Variables::read(sources, &inventory, &others, &mut findings);
     check_names(&inventory, &others, &services, &mut findings);
     if services.values().all(|service| service.secrets.is_empty()) {
@@ -155,12 +156,8 @@ fn check_listed(
     findings: &mut Findings,
 ) {
     for (name, service) in services {
-        let sites = others.iter().chain([inventory]);
-        let mut groups = sites.flat_map(|site| site.groups.values());
-        let may_be_listed = others
-            .iter()
-            .any(|site| site.possible_names.contains(*name));
-        if !may_be_listed && !groups.any(|group| group.services.contains_key(*name)) {
+        let mut sites = others.iter().chain([inventory]);
+        if !sites.any(|site| site.can_list_service(name)) {
             let message = format!(
                 "no group has {name} in its `services`; add it to one, which may have `hosts: []`, or delete services/{name}"
             );

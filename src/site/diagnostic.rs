@@ -1,5 +1,6 @@
 //! Errors and warnings about a site, each with its file and line.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::yaml::report::escape_controls;
@@ -15,7 +16,10 @@ pub(crate) struct Diagnostic {
 
 /// The diagnostics found so far. A step reports all its mistakes, instead of stopping at the first.
 #[derive(Default)]
-pub(super) struct Findings(Vec<Diagnostic>);
+pub(super) struct Findings {
+    diagnostics: Vec<Diagnostic>,
+    ignored_files: BTreeSet<String>,
+}
 
 impl Diagnostic {
     pub(super) fn error(file: &str, line: usize, message: impl Into<String>) -> Self {
@@ -38,8 +42,13 @@ impl fmt::Display for Diagnostic {
 }
 
 impl Findings {
+    /// Drops all further diagnostics about these files.
+    pub(super) fn ignore(&mut self, files: BTreeSet<String>) {
+        self.ignored_files.extend(files);
+    }
+
     pub(super) fn error(&mut self, file: &str, line: usize, message: impl Into<String>) {
-        self.0.push(Diagnostic::error(file, line, message));
+        self.add(Diagnostic::error(file, line, message));
     }
 
     /// Adds an error where a value was expected, and returns `None` in its place.
@@ -54,7 +63,7 @@ impl Findings {
     }
 
     pub(super) fn warn(&mut self, file: &str, line: usize, message: impl Into<String>) {
-        self.0.push(Diagnostic {
+        self.add(Diagnostic {
             is_error: false,
             ..Diagnostic::error(file, line, message)
         });
@@ -62,17 +71,27 @@ impl Findings {
 
     /// Fails with all diagnostics if one of them is an error.
     pub(super) fn check(&self) -> Result<(), Vec<Diagnostic>> {
-        if self.0.iter().any(|diagnostic| diagnostic.is_error) {
+        if self
+            .diagnostics
+            .iter()
+            .any(|diagnostic| diagnostic.is_error)
+        {
             return Err(self.to_sorted());
         }
         Ok(())
     }
 
     pub(super) fn to_sorted(&self) -> Vec<Diagnostic> {
-        let mut sorted = self.0.clone();
+        let mut sorted = self.diagnostics.clone();
         sorted.sort();
         sorted.dedup();
         sorted
+    }
+
+    fn add(&mut self, diagnostic: Diagnostic) {
+        if !self.ignored_files.contains(&diagnostic.file) {
+            self.diagnostics.push(diagnostic);
+        }
     }
 }
 

@@ -149,6 +149,13 @@ impl Inventory {
         others
     }
 
+    /// Returns whether a group lists the service, or may list it once the file is valid.
+    pub(super) fn can_list_service(&self, service: &str) -> bool {
+        let mut groups = self.groups.values();
+        self.possible_names.contains(service)
+            || groups.any(|group| group.services.contains_key(service))
+    }
+
     /// Returns the targets that run a service.
     pub(super) fn list_targets(&self, service: &str) -> BTreeSet<String> {
         let groups = self

@@ -13,6 +13,7 @@ mod content;
 mod diagnostic;
 mod document;
 mod failure;
+mod foreign;
 mod hook;
 mod inventory;
 mod load;

@@ -379,10 +379,7 @@ fn read_directory(
             continue;
         };
 
-        let owner = EXTENSIONS
-            .iter()
-            .find_map(|extension| entry.strip_suffix(extension))
-            .unwrap_or(entry);
+        let owner = strip_extension(entry);
         let first = *entries.entry(owner).or_insert(entry);
         if !known.contains(owner) {
             let remedy = suggestion(owner, known.iter().copied());
@@ -405,6 +402,14 @@ fn read_directory(
         layers.entry(owner.to_owned()).or_default().extend(layer);
     }
     layers
+}
+
+/// Returns the group or the host that an entry of `group_vars` or `host_vars` belongs to.
+pub(super) fn strip_extension(entry: &str) -> &str {
+    EXTENSIONS
+        .iter()
+        .find_map(|extension| entry.strip_suffix(extension))
+        .unwrap_or(entry)
 }
 
 /// Returns whether Ansible reads this path below the directory of a group or a host.

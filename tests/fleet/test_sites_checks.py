@@ -199,6 +199,25 @@ def test_a_mistake_in_staging_does_not_block_production(site, old, new):
     check_refused(site, "host_vars/h9.yml", 1)
 
 
+@pytest.mark.parametrize(
+    ("file", "text"),
+    [
+        ("services/db/service.yaml", "port: ["), ("services/db/service.yaml", "{port: [a], files: {a: 1}, b: 2}"),
+        ("services/db/files/etc/a.j2", "{{ a"), ("services/db/files/a", "a"), ("services/db/templates/a", "a"),
+        ("services/db/vars.yml", "a=1"), ("group_vars/db/a.yml", "a: ["), ("host_vars/s1.yml", "version: 1.10"),
+    ],
+)
+def test_a_wrong_file_blocks_only_the_sites_that_use_it(site, file, text):
+    site.write("staging.yaml", STAGING)
+    site.write("services/db/service.yaml", "")
+    site.write(file, text)
+    assert f"{file}:1: error" in site.ctl("render", "staging.yaml", status=MISTAKE)
+    assert file not in site.ctl("render", ".")
+
+    site.replace(SITE, "  edge:", "  db: {hosts: [s1], services: [db]}\n  edge:")
+    check_refused(site, file, 1)
+
+
 @pytest.mark.parametrize("unit", ["nginxd", "ngnix.service", "openresty"])
 def test_a_unit_may_have_another_name_than_its_program(site, unit):
     site.replace(EDGE, "reload: nginx", f"reload: {unit}")

@@ -69,6 +69,11 @@ impl Definitions<'_> {
                     line,
                     format!("nothing uses the variable {name}; {remedy}"),
                 );
+            } else if self.is_doubtful(name) {
+                let message = format!(
+                    "nothing uses the variable {name}; correct or remove it, or name it in a comment"
+                );
+                findings.warn(self.file, line, message);
             }
         }
     }
@@ -178,6 +183,29 @@ impl Definitions<'_> {
         Some(format!(
             "did you mean {meant}? If not, name {name} in a comment"
         ))
+    }
+
+    /// Returns whether an unused variable may be a mistake, as when a misspelled name was copied to a second file.
+    fn is_doubtful(&self, name: &str) -> bool {
+        if self.is_defaults() || name.starts_with("ansible_") {
+            return false;
+        }
+
+        // A playbook may read the variable files, but nothing else reads the site file.
+        let may_replace = |meant: &&str| {
+            is_misspelling(name, meant)
+                && self.mapping.get(meant).is_none()
+                && self.has_fallback(meant)
+        };
+        if !self.is_site_file() && !self.used.iter().any(may_replace) {
+            return false;
+        }
+
+        let definitions = self
+            .mappings
+            .iter()
+            .filter(|(_, mapping)| mapping.get(name).is_some());
+        self.sources.count_mentions(name) <= definitions.count()
     }
 
     /// Returns whether templates can render without this mapping's value for `name`.

@@ -179,6 +179,17 @@ def test_a_doubtful_file_gets_a_warning(site, file, text, line):
     assert f"{file}:{line}: warning" in site.ctl("render", ".")
 
 
+def test_a_doubtful_unused_variable_gets_a_warning(site):
+    site.replace(SITE, "1.3.0", "1.3.0, release: 1.4.0, ansible_user: root")
+    for host in "h2", "h3":
+        site.write(f"host_vars/{host}.yml", "verison: 2\ntimezone: UTC")
+    warned = re.findall(r"(\S+): warning: nothing uses the variable (\w+)", site.ctl("render", "."))
+    assert warned == [(f"{VARS}:1", "verison"), ("host_vars/h3.yml:1", "verison"), (f"{SITE}:4", "release")]
+
+    site.replace(SITE, "groups:", "# A script reads release and verison.\ngroups:")
+    assert "nothing uses" not in site.ctl("render", ".")
+
+
 @pytest.mark.parametrize("additions", VALID)
 def test_a_valid_site_is_accepted(site, additions):
     for file, text in additions.items():

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::content::strip_unit_directory;
-use super::diagnostic::{Diagnostic, find_line};
+use super::diagnostic::Diagnostic;
 use super::paths::Content;
 use super::service::Service;
 use super::spelling::count_mentions;
@@ -16,6 +16,8 @@ pub(crate) struct HostFailure<'a> {
     pub(crate) reason: &'a str,
     /// The step's output. No diagnostic quotes it, because it may contain secrets.
     pub(crate) output: &'a str,
+    /// The path and the planned diff of each file that changes on that host.
+    pub(crate) diffs: &'a [(&'a str, &'a str)],
 }
 
 /// The places at which a service's settings and paths are written.
@@ -33,10 +35,10 @@ pub(super) struct Origins {
 struct PathOrigin {
     file: String,
     line: usize,
-    /// The source, if the path has a template. Its lines may have other numbers on a host.
-    template: Option<String>,
-    /// The line of `ExecStart`, if the path is a unit file or a drop-in.
-    command_line: Option<usize>,
+    /// The source. It is empty unless the path has a text file.
+    text: String,
+    /// Whether the source is a template, whose lines may have other numbers on a host.
+    is_template: bool,
 }
 
 impl Origins {
@@ -46,18 +48,16 @@ impl Origins {
             let mut origin = PathOrigin {
                 file: path.file.clone(),
                 line: path.line,
-                template: None,
-                command_line: None,
+                text: String::new(),
+                is_template: false,
             };
             if let Content::File {
                 source, template, ..
             } = path.content
             {
                 let text = str::from_utf8(&source.bytes).unwrap_or_default();
-                origin.template = template.map(str::to_owned);
-                if strip_unit_directory(dest).is_some() && text.contains("ExecStart=") {
-                    origin.command_line = Some(find_line(text, "ExecStart="));
-                }
+                origin.text = template.unwrap_or(text).to_owned();
+                origin.is_template = template.is_some();
             }
             paths.insert(dest.clone(), origin);
         }
@@ -113,7 +113,10 @@ impl Origins {
         let is_unit_suspect =
             setting.is_some_and(|(name, _)| matches!(*name, "restart" | "reload" | "port"));
         for (dest, origin) in &self.paths {
-            if is_unit_suspect && let Some(line) = origin.command_line {
+            if is_unit_suspect
+                && strip_unit_directory(dest).is_some()
+                && let Some(line) = self.find_failed_directive(origin, output)
+            {
                 found.push(Diagnostic::error(
                     &origin.file,
                     line,
@@ -126,15 +129,71 @@ impl Origins {
                     format!("{host} has a different {dest}; see etcdctl site diff {host}"),
                 ));
             } else {
-                found.extend(origin.find_mention(dest, &details));
+                let change = failure
+                    .diffs
+                    .iter()
+                    .find(|(path, _)| *path == dest.as_str());
+                let diff = change.map_or("", |(_, diff)| *diff);
+                found.extend(origin.find_mention(dest, &details, diff));
             }
         }
+
+        if failure.step == "check" && found.iter().all(|error| error.file == self.file) {
+            found.extend(self.locate_missing_file(failure));
+        }
         found
+    }
+
+    /// Returns the line of a unit file that has most likely prevented the start.
+    fn find_failed_directive(&self, unit: &PathOrigin, output: &str) -> Option<usize> {
+        // These are the messages of systemctl and of the journal. Neither names the missing file.
+        let may_lack_environment = output.contains("unavailable resources")
+            || output.contains("Failed to load environment files");
+        let needs_other_file = |line: &str| {
+            line.strip_prefix("EnvironmentFile=")
+                .is_some_and(|path| path.starts_with('/') && !self.paths.contains_key(path))
+        };
+
+        if may_lack_environment && let Some(line) = unit.find_line(needs_other_file) {
+            return Some(line);
+        }
+        unit.find_line(|line| line.starts_with("ExecStart="))
+    }
+
+    /// Returns the line that refers to a file which the output quotes as missing.
+    fn locate_missing_file(&self, failure: &HostFailure<'_>) -> Option<Diagnostic> {
+        let complaint = failure
+            .output
+            .lines()
+            .find(|line| line.contains("No such file"))?;
+        let path = list_quoted(complaint).find(|word| word.starts_with('/'))?;
+        let name = path.rsplit('/').find(|name| !name.is_empty())?;
+
+        // Also try the bare name, because the source may have a relative path or a variable.
+        for reference in [path, name] {
+            for origin in self.paths.values() {
+                if let Some(line) = origin.find_line(|line| count_mentions(line, reference) > 0) {
+                    let message = format!(
+                        "{} cannot find {reference}; correct the path, add the file to files/, or create it in `prepare`",
+                        failure.host
+                    );
+                    return Some(Diagnostic::error(&origin.file, line, message));
+                }
+            }
+        }
+        None
     }
 }
 
 impl PathOrigin {
-    fn find_mention(&self, dest: &str, details: &str) -> Option<Diagnostic> {
+    /// Returns the number of the first matching line that is no comment.
+    fn find_line(&self, is_match: impl Fn(&str) -> bool) -> Option<usize> {
+        let mut lines = self.text.lines().map(str::trim);
+        let index = lines.position(|line| !line.starts_with('#') && is_match(line))?;
+        Some(index + 1)
+    }
+
+    fn find_mention(&self, dest: &str, details: &str, diff: &str) -> Option<Diagnostic> {
         let continues_path = |letter: char| letter.is_alphanumeric() || "/._-".contains(letter);
         let rest = details
             .split(dest)
@@ -150,7 +209,8 @@ impl PathOrigin {
             message += &format!(":{number}");
             let place = format!("{dest}:{number}");
             let complaint = details.lines().find(|text| text.contains(&place));
-            if let Some(found) = self.find_source_line(number, complaint.unwrap_or_default()) {
+            if let Some(found) = self.find_source_line(number, complaint.unwrap_or_default(), diff)
+            {
                 line = found;
             } else {
                 message += "; see that line with etcdctl render";
@@ -160,23 +220,60 @@ impl PathOrigin {
     }
 
     /// Returns the line of the source that has given line `number` on the host.
-    fn find_source_line(&self, number: usize, complaint: &str) -> Option<usize> {
-        let Some(template) = &self.template else {
-            return Some(number);
-        };
+    fn find_source_line(&self, number: usize, complaint: &str, diff: &str) -> Option<usize> {
+        let template = self.text.as_str();
+        if complaint.contains("unexpected end of file") {
+            return Some(template.lines().count());
+        }
+
         let keeps_numbers = |line: &&str| !line.contains("{%") && !line.contains("{#");
-        if number <= template.lines().take_while(keeps_numbers).count() {
+        if !self.is_template || number <= template.lines().take_while(keeps_numbers).count() {
             return Some(number);
         }
 
         // After a loop or a condition, use a word that the complaint quotes and that only one line has.
-        let mut quoted = complaint.split(['"', '\'']).skip(1).step_by(2);
-        let word = quoted.find(|word| word.len() > 1 && count_mentions(template, word) == 1)?;
-        let index = template
-            .lines()
-            .position(|line| count_mentions(line, word) > 0)?;
-        Some(index + 1)
+        let word = list_quoted(complaint)
+            .find(|word| word.len() > 1 && count_mentions(template, word) == 1);
+        word.and_then(|word| self.find_line(|line| count_mentions(line, word) > 0))
+            .or_else(|| match_line(template, &read_new_lines(diff), number))
     }
+}
+
+fn list_quoted(complaint: &str) -> impl Iterator<Item = &str> {
+    complaint.split(['"', '\'']).skip(1).step_by(2)
+}
+
+/// Returns the lines of the new file that a plan's diff shows, by their numbers.
+fn read_new_lines(diff: &str) -> BTreeMap<usize, &str> {
+    let mut lines = BTreeMap::new();
+    let mut number: usize = 1;
+    for line in diff.lines() {
+        if let Some(text) = line.strip_prefix([' ', '+']) {
+            lines.insert(number, text);
+            number += 1;
+        } else if line.starts_with("@@")
+            && let Some((_, range)) = line.split_once('+')
+        {
+            let start = range.split([',', ' ']).next().unwrap_or_default();
+            number = start.parse().unwrap_or(number);
+        }
+    }
+    lines
+}
+
+/// Returns the only line of `template` that equals the rendered line `number`. Among equal lines, the preceding ones decide.
+fn match_line(template: &str, rendered: &BTreeMap<usize, &str>, number: usize) -> Option<usize> {
+    let source: Vec<&str> = template.lines().collect();
+    let mut candidates: Vec<usize> = (0..source.len()).collect();
+
+    for distance in 0..number {
+        let text = *rendered.get(&(number - distance))?;
+        candidates.retain(|index| *index >= distance && source[*index - distance] == text);
+        if candidates.len() <= 1 {
+            return candidates.first().map(|index| *index + 1);
+        }
+    }
+    None
 }
 
 /// Returns the settings that can cause a failure, the most specific first.

@@ -326,11 +326,39 @@ fn a_complaint_about_a_line_after_a_loop_has_the_line_of_the_template() {
             step: "check",
             reason: "check: exit status 1",
             output: &output,
+            diffs: &[],
         };
 
         let found = compiled.locate_failure("edge", &failure);
         let places = Vec::from_iter(found.iter().map(|error| (error.file.as_str(), error.line)));
         assert_eq!(places, [(EDGE, 2), (UPSTREAM, line)]);
+    }
+}
+
+#[test]
+fn a_failed_start_has_the_line_of_its_directive() {
+    let file = "services/shop/files/etc/systemd/system/shop.service";
+    let unit =
+        "[Service]\nEnvironmentFile=-/etc/a\nEnvironmentFile=/etc/b\n#ExecStart=/a\nExecStart=/b\n";
+    let compiled = compile_example(&[(file, unit)]);
+
+    for (output, line) in [
+        (
+            "shop.service: Failed to load environment files: No such file or directory",
+            3,
+        ),
+        ("shop.service: Failed with result 'exit-code'.", 5),
+    ] {
+        let failure = HostFailure {
+            host: "h2",
+            step: "command",
+            reason: "exit 1",
+            output,
+            diffs: &[],
+        };
+        let found = compiled.locate_failure("shop", &failure);
+        let places = Vec::from_iter(found.iter().map(|error| (error.file.as_str(), error.line)));
+        assert_eq!(places, [(SHOP, 2), (file, line)]);
     }
 }
 
@@ -341,6 +369,7 @@ fn a_refused_file_gets_the_command_that_shows_the_difference() {
         step: "check",
         reason: "/etc/nginx/conf.d/shop.conf differs, and the site has not written it",
         output: "",
+        diffs: &[],
     };
 
     let found = compile_example(&[]).locate_failure("edge", &failure);

@@ -132,3 +132,27 @@ def test_a_failure_on_a_host_has_the_line_of_its_setting(site, setting):
 
     printed = site.ctl("apply", ".", status=FAILED)
     assert f"{SHOP}:2: error" in printed, printed
+
+
+def test_a_complaint_of_nginx_has_the_line_of_the_template(site):
+    template = "services/edge/files/srv/nginx.conf.j2"
+    head = "{% for n in range(9) %}\n# {{ n }}\n{% endfor %}\nevents {\n}\nhttp {\n"
+    shutil.rmtree(site.path / "services")
+    site.write_groups({"edge": {"hosts": ["h4"], "services": ["edge"]}})
+    site.write_service("edge", {}, check="true")
+    site.write(template, head + "}\n")
+    site.apply()
+
+    site.write_service("edge", {}, check="nginx -t -e stderr -c /srv/nginx.conf")
+    for rest, line in [
+        ("gzip on\n}\n", 8),
+        ("gzip on;\n", 7),
+        ("server {\nssl_certificate a.crt;\nssl_certificate_key a.key;\n}\n}\n", 8),
+    ]:
+        site.write(template, head + rest)
+        printed = site.ctl("apply", ".", status=FAILED)
+        assert f"{template}:{line}: error" in printed, printed
+
+    shutil.rmtree(site.path / "services")
+    site.write_groups({"edge": {"hosts": ["h4"]}})
+    site.apply()

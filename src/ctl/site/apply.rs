@@ -285,7 +285,13 @@ impl<'a> SiteJob<'a> {
             let masked = results::mask_output(&exit.message, &secret_lines);
             exit.message = fold_repeats(&masked).join("\n");
             if let Some(id) = change.id {
-                let locating = Box::pin(failure::locate(session, &self.site.compiled, hooks, id));
+                let locating = Box::pin(failure::locate(
+                    session,
+                    &self.site.compiled,
+                    &comparison.plan,
+                    hooks,
+                    id,
+                ));
                 if let Ok(Some(places)) = tokio::time::timeout(RESPONSE_TIMEOUT, locating).await {
                     exit.message.push_str(&places);
                 }

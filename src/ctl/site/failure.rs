@@ -8,12 +8,14 @@ use crate::ctl::rollout::AwaitedHooks;
 use crate::ctl::session::Session;
 use crate::fleet::rollout::HookStage;
 use crate::fleet::site::layout;
+use crate::site::plan::Plan;
 use crate::site::{Compiled, HostFailure};
 
 /// Returns the lines to append to the error of change `id`, or `None` if the cluster does not respond.
 pub(super) async fn locate(
     session: &Session,
     compiled: &Compiled,
+    plan: &Plan,
     hooks: &AwaitedHooks,
     id: u64,
 ) -> Option<String> {
@@ -59,6 +61,13 @@ pub(super) async fn locate(
             }
         }
 
+        let diffs: Vec<(&str, &str)> = plan
+            .list_changes_on(&result.host)
+            .into_iter()
+            .flat_map(|change| &change.effect.files)
+            .filter_map(|file| file.path.to_str().zip(file.diff.as_deref()))
+            .collect();
+
         // Without a halt or a report, rely on the reason, which usually begins with the step.
         let failure = HostFailure {
             host: &result.host,
@@ -68,6 +77,7 @@ pub(super) async fn locate(
                 .unwrap_or_default(),
             reason,
             output: output.as_deref().unwrap_or_default(),
+            diffs: &diffs,
         };
         for diagnostic in compiled.locate_failure(service, &failure) {
             text.push('\n');

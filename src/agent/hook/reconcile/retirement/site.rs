@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 use super::Retirement;
-use super::units::has_property;
+use super::units::has_any_property;
 use crate::agent::hook::command::Outcome;
 use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Attempt};
 use crate::agent::hook::reconcile::owned_units::has_systemd;
@@ -43,9 +43,8 @@ impl Attempt {
         let Some(unit) = self.site_unit() else {
             return Ok(false);
         };
-        let is_running = has_property(unit, "ActiveState=reloading").await?
-            || has_property(unit, "ActiveState=active").await?;
-        Ok(!is_running)
+        let running = ["ActiveState=active", "ActiveState=reloading"];
+        Ok(!has_any_property(unit, &running).await?)
     }
 
     pub(super) fn site_unit(&self) -> Option<&String> {

@@ -12,9 +12,14 @@ use crate::client::report::report_retirement;
 
 /// Returns whether systemd shows `unit` with a property, such as `CanReload=yes`.
 pub(super) async fn has_property(unit: &str, property: &str) -> Result<bool, ApplyError> {
+    has_any_property(unit, &[property]).await
+}
+
+/// Returns whether `unit` has one of `properties`. It asks once, so the state cannot change in between.
+pub(super) async fn has_any_property(unit: &str, properties: &[&str]) -> Result<bool, ApplyError> {
     let names = "--property=LoadState,ActiveState,CanReload";
     match run_systemctl(&["show", names, "--", unit]).await {
-        Some(shown) => Ok(shown.lines().any(|line| line == property)),
+        Some(shown) => Ok(shown.lines().any(|line| properties.contains(&line))),
         None => Err(ApplyError::Postponed(format!(
             "systemctl does not show the state of {unit}"
         ))),

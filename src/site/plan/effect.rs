@@ -352,7 +352,7 @@ fn find_unit(hook: &Hook) -> Option<&str> {
 }
 
 /// Returns the name of the unit that `path` defines, unless that is an announcer.
-fn to_unit_name(path: &Path) -> Option<&str> {
+pub(super) fn to_unit_name(path: &Path) -> Option<&str> {
     let is_unit = path.parent()?.ends_with("systemd/system") && path.extension()? != "d";
     if !is_unit || is_announcer_path(path) {
         return None;

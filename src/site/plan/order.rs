@@ -16,7 +16,7 @@ pub(super) struct Transition<'a> {
     pub(super) changes: &'a [ServiceChange],
 }
 
-/// A new service that needs the port of a service that leaves the same host.
+/// A service that needs the port of a service that leaves the same host.
 struct PortWait<'a> {
     host: &'a str,
     port: u16,
@@ -104,7 +104,9 @@ impl<'a> Transition<'a> {
             port,
             arriving,
             leaving,
-        } in self.list_port_waits()
+        } in [Action::Add, Action::Change]
+            .into_iter()
+            .flat_map(|action| self.list_port_waits(action))
         {
             waits.push(format!(
                 "{arriving} on {host} waits until {leaving} has released port {port}"
@@ -116,7 +118,7 @@ impl<'a> Transition<'a> {
     /// Finds services that would wait for each other forever. A service leaves a host only after it
     /// has started on its new hosts, where it may need the port of another leaving service.
     pub(super) fn find_deadlock(&self) -> Option<Fault> {
-        let mut waits = self.list_port_waits();
+        let mut waits = self.list_port_waits(Action::Add);
         loop {
             let count = waits.len();
             let blocked = BTreeSet::from_iter(waits.iter().map(|wait| wait.arriving));
@@ -143,7 +145,7 @@ impl<'a> Transition<'a> {
     /// Finds a service that replaces another on its port and in a balancer. The old service would
     /// wait for the balancer, the balancer for the new service, and the new service for the port.
     pub(super) fn find_blocked_switch(&self) -> Option<Fault> {
-        let waits = self.list_port_waits();
+        let waits = self.list_port_waits(Action::Add);
 
         for (name, balancer) in &self.new.services {
             let Some(old) = self.old.services.get(name) else {
@@ -232,7 +234,8 @@ impl<'a> Transition<'a> {
             .collect()
     }
 
-    fn list_port_waits(&self) -> Vec<PortWait<'a>> {
+    /// Lists the waits of the services that hosts add, or of those that they change.
+    fn list_port_waits(&self, action: Action) -> Vec<PortWait<'a>> {
         let mut released = BTreeMap::new();
         for (name, service) in &self.old.services {
             for host in self.list_hosts(name, Action::Remove) {
@@ -246,7 +249,7 @@ impl<'a> Transition<'a> {
 
         let mut waits = Vec::new();
         for (name, service) in &self.new.services {
-            for host in self.list_hosts(name, Action::Add) {
+            for host in self.list_hosts(name, action) {
                 if let Some(settings) = service.find_settings(&service.hosts[host])
                     && let Some(port) = settings.port
                     && let Some(&(leaving, unit)) = released.get(&(host, port))

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::effect::{Comparer, retire};
+use super::effect::{Comparer, retire, to_unit_name};
 use super::inspection::inspect;
-use super::model::{Action, Effect, Plan, PlanInput, ServiceChange};
+use super::model::{Action, CommandKind, Effect, Plan, PlanInput, ServiceChange};
 use super::order::Transition;
 use super::rendering::{Backends, HostFaults, HostRendering, Renderer};
 use super::version::{Fault, Keys, STAND_IN_ADDRESS, ServiceVersion, SiteVersion, to_host_name};
@@ -22,6 +22,7 @@ const BEHIND: &str = "the host has not applied the stored version";
 const BROKEN: &str = "the stored version cannot be rendered";
 const TAKEN_OVER: &str = "it comes from another service, and stays if it is equal";
 const HANDED_OVER: &str = "another service takes it over";
+const UNIT_HANDED_OVER: &str = "not once another service has taken the unit over";
 
 struct Planner<'a> {
     input: &'a PlanInput<'a>,
@@ -330,8 +331,16 @@ impl Planner<'_> {
                 Action::Remove => (self.new, HANDED_OVER),
                 Action::Change => continue,
             };
-            if version.has_other_writer(service, host, &file.path) {
-                file.unknown = Some(reason);
+            if !version.has_other_writer(service, host, &file.path) {
+                continue;
+            }
+
+            file.unknown = Some(reason);
+            let unit = to_unit_name(&file.path);
+            for command in &mut effect.commands {
+                if command.kind == CommandKind::Stop && unit == Some(command.text.as_str()) {
+                    command.unknown = Some(UNIT_HANDED_OVER);
+                }
             }
         }
     }

@@ -264,6 +264,22 @@ fn two_services_cannot_swap_a_port() {
 }
 
 #[test]
+fn an_edited_port_waits_for_the_service_that_leaves_it() {
+    let mut fleet = Fleet::new();
+    fleet.edit_site("w1, w2", "w1, w2, w3");
+    fleet.write("services/edge/service.yaml", "reload: nginx\nport: 81\n");
+    let (_, wanted) = fleet.try_plan().expect("a valid site");
+    fleet.stored.keys = wanted.keys.into_iter().collect();
+
+    fleet.write("site.yaml", SITE);
+    fleet.write("services/edge/service.yaml", "reload: nginx\nport: 80\n");
+    assert_eq!(
+        fleet.plan().waits,
+        ["edge on w3 waits until shop has released port 80"]
+    );
+}
+
+#[test]
 fn a_balancer_cannot_switch_to_a_service_that_needs_the_old_port() {
     let mut fleet = Fleet::new();
     fleet.edit_site(

@@ -95,7 +95,7 @@ def test_a_balancer_keeps_an_instance_that_is_late_in_a_rebuilt_cluster(programs
         assert w3.list_backends() == ["w2"]
 
 
-def test_a_renamed_service_keeps_running_behind_its_balancer(programs, processes):
+def test_a_renamed_service_keeps_running_and_a_renamed_unit_loses_no_request(programs, processes):
     site, w1, w2, _ = start_shop(programs, processes)
     before = [host.list_units()["shop"] for host in (w1, w2)]
 
@@ -106,11 +106,22 @@ def test_a_renamed_service_keeps_running_behind_its_balancer(programs, processes
 
     site.place(store=["w1", "w2"], edge=["w3"])
     with site.under_traffic("w3"):
-        site.apply()
+        printed = site.ctl("apply", ".")
 
+    assert "? stop shop  (not once another service has taken the unit over)" in printed
+    assert printed.count("+ExecStart=") == printed.count("(as on w1)") == 1
     assert [host.list_units()["shop"] for host in (w1, w2)] == before
     assert set(w1.list_units()) == {"shop", "etcd-announce@production.store"}
     assert site.list_pages("w3") == {"one w1", "one w2"}
+
+    units = site.path / "services/store/files/etc/systemd/system"
+    (units / "shop.service").rename(units / "store.service")
+    site.replace("services/store/service.yaml", '"restart": "shop"', '"restart": "store"')
+    with site.under_traffic("w3"):
+        [change] = site.read_json("apply", ".")["changes"]
+
+    assert [command["kind"] for command in change["commands"]] == ["stop", "check", "restart"]
+    assert set(w1.list_units()) == set(w2.list_units()) == {"store", "etcd-announce@production.store"}
 
 
 def test_a_restart_waits_for_the_first_turn_of_a_renamed_balancer(programs, processes):

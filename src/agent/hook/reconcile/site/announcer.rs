@@ -37,6 +37,16 @@ impl StatePlan {
         }
     }
 
+    /// Returns the names of the services that a turn may take down. `None` means all services.
+    pub(crate) fn list_affected_services(&self) -> Option<Vec<String>> {
+        let mut names = self.hook.turn.services.clone()?;
+        // Name a site's instance too, because it may still be announced for an earlier unit.
+        if self.hook.site_unit().is_some() {
+            names.extend(self.list_arriving_services());
+        }
+        Some(names)
+    }
+
     fn find_installed_announcer(&self, record: &RenderRecord) -> Option<AnnouncerUnit> {
         let name = announcer_unit(self.hook.site_name()?, &self.name);
         let digest = record.find_written(&Path::new(UNIT_DIRECTORY).join(&name))?;

@@ -112,7 +112,7 @@ impl Guard {
             has_command: Some(!self.attempt.plan.spec.words.is_empty()),
             must_prepare: self.attempt.plan.must_prepare(&self.attempt.record),
             has_never_passed: self.attempt.record.has_never_passed(),
-            affected: self.attempt.plan.hook.turn.services.clone(),
+            affected: self.attempt.plan.list_affected_services(),
             ..HookFacts::default()
         }
     }
@@ -138,11 +138,11 @@ impl Guard {
             }
         };
 
+        let names = plan.list_affected_services();
         let announcers = &report.items.services;
         let services = &mut self.attempt.record.services;
         services.extend(list_reported(&report));
-        services
-            .retain(|service| service.is_affected(plan.hook.turn.services.as_deref(), announcers));
+        services.retain(|service| service.is_affected(names.as_deref(), announcers));
         services.sort();
         services.dedup();
         Ok(())
@@ -154,10 +154,10 @@ impl Guard {
             return false;
         };
 
-        let names = self.attempt.plan.hook.turn.services.as_deref();
+        let names = self.attempt.plan.list_affected_services();
         list_reported(&report)
             .iter()
-            .any(|service| service.is_affected(names, &report.items.services))
+            .any(|service| service.is_affected(names.as_deref(), &report.items.services))
     }
 
     /// Checks whether the hook's service is running. Returns `None` below cluster version 5, which

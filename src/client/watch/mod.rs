@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 use super::{Client, Error, Event};
 use crate::cluster::Address;
-pub(crate) use status::{fetch_progress, fetch_status};
+pub(crate) use status::{fetch_progress, fetch_status, fetch_unfiltered_progress};
 use task::{Item, Task};
 
 /// The subject of a watch.

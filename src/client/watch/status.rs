@@ -124,7 +124,7 @@ pub(crate) async fn fetch_progress(
 }
 
 /// Does the same as [`fetch_progress`], unless the caller has lost the right to some of the events.
-pub(super) async fn fetch_unfiltered_progress(
+pub(crate) async fn fetch_unfiltered_progress(
     client: &Client,
     member: &Address,
     subject: &WatchSubject,

@@ -54,6 +54,7 @@ pub(crate) use commands::once::{OnceError, write_once};
 pub(crate) use commands::preview::{KeyChange, Previewer};
 pub(super) use deploy::apply::ApplyError;
 pub(super) use keys::feed::Feeds;
+pub(super) use keys::feed::Relisting;
 pub(super) use keys::prefix_watch::PrefixWatch;
 pub(crate) use keys::state::{read_part, read_state};
 pub(crate) use output::{Content, Rendered};

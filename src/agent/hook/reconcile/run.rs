@@ -13,7 +13,7 @@ use tokio::task::{JoinError, JoinSet};
 use super::commands::once::lock_gate;
 use super::deploy::apply::{Attempt, TrialRecovery};
 use super::deploy::guard::Guard;
-use super::keys::feed::{Feed, FeedState, Feeds};
+use super::keys::feed::{Feed, FeedState, Feeds, Relisting};
 use super::output::Signature;
 use super::plan::StatePlan;
 use super::rendering::empty_source::wait_for_sources;
@@ -96,7 +96,14 @@ pub(in crate::agent::hook) async fn run(
     is_rolling_back: Rc<Cell<bool>>,
     print: PrintLine,
 ) -> Result<u8, RunError> {
-    let feed = feeds.subscribe(&client, &plan.watched_subjects());
+    // A site's templates cannot list keys, so a directory that appears without an event alters no file.
+    let relisting = if plan.hook.site.is_some() {
+        Relisting::IfChanged
+    } else {
+        Relisting::Always
+    };
+    let feed = feeds.subscribe(&client, &plan.watched_subjects(), relisting);
+
     notify.update(&plan.name, |status| {
         // An edited balancer stays a follower throughout, or a backend could stop unnoticed.
         if plan.hook.site.is_none() || plan.list_instance_prefixes(true).is_empty() {

@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_local};
 use tokio::time::timeout;
 
-use crate::agent::hook::reconcile::PrefixWatch;
+use crate::agent::hook::reconcile::{PrefixWatch, Relisting};
 use crate::agent::hook::schema::opt_in::Origin;
 use crate::client::{Client, HookKeysError};
 use crate::fleet::hook_keys::HookKeys;
@@ -67,10 +67,13 @@ impl Drop for Fetcher {
 
 async fn run(client: Arc<Client>, origin: Origin, results: mpsc::Sender<Fetched>) {
     let mut prefixes = origin.to_prefixes();
-    if let Origin::Site(site) = &origin {
+    let relisting = if let Origin::Site(site) = &origin {
         prefixes.prefixes.push(layout::inventory_prefix(site));
-    }
-    let mut watch = PrefixWatch::start(&client, &prefixes);
+        Relisting::Never
+    } else {
+        Relisting::Always
+    };
+    let mut watch = PrefixWatch::start(&client, &prefixes, relisting);
     let mut backoff = RETRIES;
 
     loop {

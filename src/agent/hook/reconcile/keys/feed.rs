@@ -15,17 +15,20 @@ use super::tree::Tree;
 use crate::agent::hook::subject::Subject;
 use crate::client::Client;
 
-pub(crate) use super::follower::FeedState;
+pub(crate) use super::follower::{FeedState, Relisting};
 
 /// The capacity of the channel on which hooks request a snapshot of their keys. A hook waits while
 /// the channel is full.
 const REQUESTS_MAX: usize = 1024;
 
+/// The properties in which the subscribers of one feed agree.
+type FeedKey = (Vec<Subject>, Relisting);
+
 /// The watches and cached keys of this process's hooks. Hooks that watch the same set of keys share
 /// one `Feed`.
 #[derive(Default)]
 pub(crate) struct Feeds {
-    by_subjects: RefCell<BTreeMap<Vec<Subject>, Weak<Feed>>>,
+    by_subjects: RefCell<BTreeMap<FeedKey, Weak<Feed>>>,
     /// The number of running feeds.
     count: Arc<AtomicUsize>,
 }
@@ -41,13 +44,19 @@ pub(crate) struct Feed {
 
 impl Feeds {
     /// Returns the `Feed` for the keys in `subjects`. Starts the feed if no hook uses it yet.
-    pub(crate) fn subscribe(&self, client: &Arc<Client>, subjects: &[Subject]) -> Rc<Feed> {
+    pub(crate) fn subscribe(
+        &self,
+        client: &Arc<Client>,
+        subjects: &[Subject],
+        relisting: Relisting,
+    ) -> Rc<Feed> {
         let mut feeds = self.by_subjects.borrow_mut();
-        let known = feeds.entry(subjects.to_vec()).or_default();
+        let known = feeds.entry((subjects.to_vec(), relisting)).or_default();
         known.upgrade().unwrap_or_else(|| {
             let feed = Rc::new(Feed::start(
                 Arc::clone(client),
                 subjects.to_vec(),
+                relisting,
                 Arc::clone(&self.count),
             ));
             *known = Rc::downgrade(&feed);
@@ -57,11 +66,23 @@ impl Feeds {
 }
 
 impl Feed {
-    fn start(client: Arc<Client>, subjects: Vec<Subject>, count: Arc<AtomicUsize>) -> Self {
+    fn start(
+        client: Arc<Client>,
+        subjects: Vec<Subject>,
+        relisting: Relisting,
+        count: Arc<AtomicUsize>,
+    ) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
         let (requests, queue) = mpsc::channel(REQUESTS_MAX);
         let (sender, state) = watch::channel(FeedState::default());
-        let follower = Follower::new(client, subjects, sender, queue, Arc::clone(&count));
+        let follower = Follower::new(
+            client,
+            subjects,
+            relisting,
+            sender,
+            queue,
+            Arc::clone(&count),
+        );
         Self {
             state,
             requests,

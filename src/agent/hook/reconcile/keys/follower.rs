@@ -17,18 +17,30 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::replica::{Part, Replica};
 use super::state::{KeyReadError, PROBE_AFTER, SETTLE_MAX, read_parts};
 use super::tree::{Tree, has_ambiguous_value};
+use crate::agent::hook::coverage::Coverage;
 use crate::agent::hook::read_error::ReadError;
 use crate::agent::hook::subject::{Api, Subject};
 use crate::agent::hook::v3::{self, Warnings};
 use crate::agent::hook::watch::{Changes, Update, Watch, to_v2};
 use crate::client::Client;
-use crate::client::watch::{fetch_progress, fetch_status};
+use crate::client::watch::{fetch_progress, fetch_status, fetch_unfiltered_progress};
 use crate::cluster::Address;
 use crate::fleet::rollout::to_idle_interval;
 use crate::util::backoff::{Backoff, jitter};
 
 /// The backoff for restarting the watches after an error.
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3));
+
+/// The rule for listing idle v2 keys again at an interval. Subscribers are notified at that interval
+/// under every rule.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Relisting {
+    Always,
+    /// Only after an event or a loss of rights. This suits subscribers that ignore directories.
+    IfChanged,
+    /// For a subscriber that reads the keys itself after each notification.
+    Never,
+}
 
 /// A hook's request for a snapshot of its watched keys.
 pub(crate) struct TreeRequest {
@@ -94,6 +106,9 @@ pub(crate) struct Follower {
     /// - The implicit creation of a directory when a hidden key is written in it.
     /// - The removal of a directory that the hook may only partly read.
     list_at: Instant,
+    relisting: Relisting,
+    /// The store index up to which the last listing is known to be current.
+    listing_valid_to: u64,
     /// The number of feeds in this process, which determines the interval between those reads.
     feed_count: Arc<AtomicUsize>,
 }
@@ -113,6 +128,7 @@ impl Follower {
     pub(crate) fn new(
         client: Arc<Client>,
         subjects: Vec<Subject>,
+        relisting: Relisting,
         state: watch::Sender<FeedState>,
         queue: mpsc::Receiver<TreeRequest>,
         feed_count: Arc<AtomicUsize>,
@@ -131,6 +147,8 @@ impl Follower {
             probe_at: Instant::now(),
             settle_by: Instant::now(),
             list_at: Instant::now(),
+            relisting,
+            listing_valid_to: 0,
         }
     }
 
@@ -193,7 +211,7 @@ impl Follower {
                 // the new request may need newer keys than that snapshot will have.
                 Some(request) = self.queue.recv(), if is_live && !has_barrier => self.accept(request).await?,
                 () = sleep_until(self.probe_at), if has_barrier => self.probe().await?,
-                () = sleep_until(self.list_at), if is_live && is_v2 => self.relist(0).await?,
+                () = sleep_until(self.list_at), if is_live && is_v2 => self.refresh().await?,
             }
             self.pass_barrier();
         }
@@ -310,9 +328,50 @@ impl Follower {
         if let Some(index) = self.replica.replace(trees) {
             self.note_overtaken(index);
         }
-        self.list_at = Instant::now() + to_idle_interval(self.feed_count.load(Ordering::Relaxed));
+        self.listing_valid_to = self.replica.index();
+        self.schedule_refresh();
         self.serve();
         Ok(())
+    }
+
+    fn schedule_refresh(&mut self) {
+        self.list_at = Instant::now() + to_idle_interval(self.feed_count.load(Ordering::Relaxed));
+    }
+
+    /// Notifies the subscribers of idle keys, after a new listing if they need one.
+    async fn refresh(&mut self) -> Result<(), Box<KeyReadError>> {
+        let valid_to = match self.relisting {
+            Relisting::Always => None,
+            Relisting::IfChanged => Box::pin(self.confirm_listing()).await,
+            Relisting::Never => Some(self.listing_valid_to),
+        };
+        let Some(valid_to) = valid_to else {
+            return self.relist(0).await;
+        };
+
+        self.listing_valid_to = valid_to;
+        self.schedule_refresh();
+        self.state.send_modify(|state| state.version += 1);
+        Ok(())
+    }
+
+    /// Returns the members' index, if all keys are readable and have had no event since the last
+    /// listing. Asks the event history, so that the result does not depend on the watches.
+    async fn confirm_listing(&self) -> Option<u64> {
+        let mut valid_to = u64::MAX;
+        for (part, member) in self.replica.parts.iter().zip(&self.members) {
+            if part.tree.coverage != Coverage::Whole {
+                return None;
+            }
+
+            let rest = to_v2(&part.subject, Some(self.listing_valid_to + 1));
+            let index = fetch_unfiltered_progress(&self.client, member.as_ref()?, &rest).await?;
+            if index < self.replica.index() {
+                return None;
+            }
+            valid_to = valid_to.min(index);
+        }
+        Some(valid_to)
     }
 
     /// Lists the keys again, and makes all subscribed hooks render their templates. The new listing

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::select_all;
 
-use super::feed::{Feed, FeedState, Feeds};
+use super::feed::{Feed, FeedState, Feeds, Relisting};
 use crate::agent::hook::subject::Subject;
 use crate::client::Client;
 use crate::fleet::hook_keys::HookPrefixes;
@@ -16,7 +16,11 @@ pub(crate) struct PrefixWatch(Vec<(Rc<Feed>, FeedState)>);
 
 impl PrefixWatch {
     /// Starts a recursive watch on each prefix. `prefixes` must not be empty.
-    pub(crate) fn start(client: &Arc<Client>, prefixes: &HookPrefixes) -> Self {
+    pub(crate) fn start(
+        client: &Arc<Client>,
+        prefixes: &HookPrefixes,
+        relisting: Relisting,
+    ) -> Self {
         let feeds = Feeds::default();
         let watches = prefixes.prefixes.iter().map(|prefix| {
             let subject = Subject {
@@ -24,7 +28,10 @@ impl PrefixWatch {
                 key: prefix.clone(),
                 recursive: true,
             };
-            (feeds.subscribe(client, &[subject]), FeedState::default())
+            (
+                feeds.subscribe(client, &[subject], relisting),
+                FeedState::default(),
+            )
         });
         Self(watches.collect())
     }

@@ -12,7 +12,7 @@ use super::inputs::BalancerInputs;
 use super::instances::{self, Instances};
 use super::rebuild::AwaitedInstances;
 use crate::agent::hook::notify::Notify;
-use crate::agent::hook::reconcile::keys::feed::{Feed, Feeds};
+use crate::agent::hook::reconcile::keys::feed::{Feed, Feeds, Relisting};
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
 use crate::agent::hook::reconcile::storage::site::SiteRecord;
@@ -90,7 +90,7 @@ impl Balancer {
             key: key.clone(),
             recursive: true,
         });
-        let feed = feeds.subscribe(client, &Vec::from_iter(subjects));
+        let feed = feeds.subscribe(client, &Vec::from_iter(subjects), Relisting::Always);
         let (sender, receiver) = watch::channel(None);
         let mut watching = JoinSet::new();
         watching.spawn_local(report_outages(

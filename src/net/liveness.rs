@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hyper::header::HeaderName;
+use hyper::header::{HeaderName, HeaderValue};
 
 /// The request of a program. A worker responds from its own last poll; to any other server it is a quorum read.
 pub(crate) const LIVENESS_TARGET: &str = "/v2/keys/_etcd?quorum=true&liveness=true";
@@ -13,6 +13,13 @@ pub(crate) const QUORUM_HEADER: HeaderName = HeaderName::from_static("x-oxetcd-q
 
 /// The header of a poll's response whose value changes with the members' URLs and CAs.
 pub(crate) const MEMBERS_HEADER: HeaderName = HeaderName::from_static("x-oxetcd-members");
+
+/// The header with which a daemon's frequent requests decline the parts of a response that it does not read: the date over
+/// HTTP/2, and the body of a poll.
+pub(crate) const MINIMAL_RESPONSE: (HeaderName, HeaderValue) = (
+    HeaderName::from_static("x-oxetcd-minimal"),
+    HeaderValue::from_static("1"),
+);
 
 /// The longest time for which a member delays a poll to confirm its quorum.
 pub(crate) const QUORUM_WAIT_MAX: Duration = Duration::from_millis(2500);

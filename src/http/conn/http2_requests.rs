@@ -27,6 +27,7 @@ use crate::http::v3::Session;
 use crate::http::v3::grpc::{self, GrpcBody};
 use crate::http::v3::stall::{PIECE_BYTES, Stalls, UNTIMED_BYTES_MAX};
 use crate::limits::{Client, Resource, Share};
+use crate::net::liveness::MINIMAL_RESPONSE;
 
 type PlainBody = UnsyncBoxBody<Bytes, Infallible>;
 
@@ -97,6 +98,7 @@ impl Requests {
 
     async fn respond_to_plain(&self, mut request: Request<Incoming>) -> Response<PlainBody> {
         let is_head = request.method() == Method::HEAD;
+        let is_minimal = request.headers().contains_key(MINIMAL_RESPONSE.0);
         let (mut reply, held) = match self.admit(&mut request) {
             Ok((activity, slot)) => (self.handle(request, activity).await, Some(slot)),
             Err(mut reply) => {
@@ -107,7 +109,13 @@ impl Requests {
                 (*reply, None)
             }
         };
+
         complete(&mut reply, is_head);
+        if is_minimal {
+            // Omit the date, because it changes too often for header compression.
+            reply.headers_mut().remove(DATE);
+        }
+
         // Held by the bytes, which wait for the client after the body has ended.
         let held = Arc::new(held);
         reply.map(|body| {

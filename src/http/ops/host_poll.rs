@@ -3,13 +3,17 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use hyper::HeaderMap;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use crate::http::ApiState;
+use crate::http::http1::body::Body;
 use crate::http::reply::Reply;
-use crate::net::liveness::{Freshness, MEMBERS_HEADER, QUORUM_HEADER, QUORUM_WAIT_MAX};
+use crate::net::liveness::{
+    Freshness, MEMBERS_HEADER, MINIMAL_RESPONSE, QUORUM_HEADER, QUORUM_WAIT_MAX,
+};
 use crate::service::Service;
 
 /// The time for which the polls of all hosts share one read barrier.
@@ -45,6 +49,10 @@ pub(in crate::http) async fn complete(
     let Some(freshness) = request.get(QUORUM_HEADER) else {
         return reply;
     };
+    if request.contains_key(MINIMAL_RESPONSE.0) {
+        *reply.body_mut() = Body::whole(Bytes::new());
+    }
+
     let has_leader = reply.status().is_success();
     let headers = reply.headers_mut();
     headers.insert(MEMBERS_HEADER, digest_members(&api.service).into());

@@ -12,6 +12,7 @@ use crate::fleet::renewal::RENEWALS_PATH;
 use crate::fleet::report::to_json;
 use crate::http::renewals::RenewalBatcher;
 use crate::http::reply::Reply;
+use crate::net::liveness::MINIMAL_RESPONSE;
 
 /// The renewals at a proxy. A member identifies the caller by the headers, so only requests with equal headers are combined.
 #[derive(Default)]
@@ -27,6 +28,7 @@ impl ProxyRenewals {
         let (mut head, body) = request.into_parts();
         let Ok(body) = body.collect().await;
         head.uri = Uri::from_static(RENEWALS_PATH);
+        head.headers.extend([MINIMAL_RESPONSE]);
 
         let caller = head.headers.clone();
         let upstream = Arc::clone(upstream);

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::cluster::Address;
 use crate::http::proxy::{Connection, Quorum, Route, Upstream, make_get};
 use crate::membership::api::{decode_member_list, member_list_path};
-use crate::net::liveness::{Freshness, MEMBERS_HEADER, QUORUM_HEADER};
+use crate::net::liveness::{Freshness, MEMBERS_HEADER, MINIMAL_RESPONSE, QUORUM_HEADER};
 use crate::server::reporting::WorkerReports;
 
 /// The result of polling an address.
@@ -71,7 +71,9 @@ impl Poller<'_> {
 
         let mut request = reports.map_or_else(|| make_get("/v2/leader"), WorkerReports::make_poll);
         let freshness = HeaderValue::from_static(freshness.as_str());
-        request.headers_mut().insert(QUORUM_HEADER, freshness);
+        request
+            .headers_mut()
+            .extend([(QUORUM_HEADER, freshness), MINIMAL_RESPONSE]);
         let response = connection.fetch(request).await?;
         let quorum = read_quorum(&response);
         let members_digest = read_number(&response, MEMBERS_HEADER);

@@ -56,7 +56,7 @@ pub(super) fn check_hosts(input: &PlanInput<'_>, bound: &Assignments) -> Vec<Dia
     for name in list_missing(input) {
         let message = format!(
             "the host {name} has not joined the site {site}; wait if it is still starting, correct its name, \
-             join it with etcdctl site user-data {name}, or pass --allow-missing {name}"
+             upgrade it if it is older than 0.5.0, join it with etcdctl site user-data {name}, or pass --allow-missing {name}"
         );
         errors.push(compiled.locate(Place::Host(&name), message));
     }

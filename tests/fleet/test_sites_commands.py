@@ -5,6 +5,7 @@ import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from fixture.fleet import request
 from fixture.processes import run, wait_for
 from fixture.sites import FAILED, MISTAKE, NOT_EMPTY, REFUSED, SiteFleet
 
@@ -182,6 +183,27 @@ def test_the_plan_names_a_pause_and_an_open_change(site):
         site.ctl("apply", ".")
         job.result()
     assert read_versions(site) == ["three", "three"]
+
+
+def test_a_restore_keeps_the_rights_and_neither_restarts_nor_retires_a_service(site):
+    site.member.ctl("snapshot", "save", site.home / "backup")
+    site.write_service("late", {"/srv/late.conf": "kept"})
+    write_version(site, "one", ["web", "late"])
+    site.apply()
+    site.fleet.restore(site.home / "backup")
+
+    def read_secret(name):
+        return request(site.daemons[name].as_root(), "GET", "/v2/keys/sites/production/secrets/web/password")[0]
+
+    wait_for(lambda: [read_secret("w1"), read_secret("w3")] == [200, 401], "only a host of web reads its secret")
+    wait_for(lambda: "late is kept" in site.member.ctl("host", "show", "w1"), "w1 has read the site", interval=0.5)
+    assert site.hosts["w1"].read("/srv/late.conf") == "kept"
+
+    shutil.rmtree(site.path / "services/late")
+    write_version(site, "one")
+    assert "hosts then retire the services that it lacks" in site.ctl("apply", ".")
+    assert site.hosts["w1"].read("/srv/late.conf") is None
+    assert take_steps(site) == [[], []]
 
 
 def test_neither_the_apply_that_rebuilds_a_site_nor_its_undo_stops_a_service(site):

@@ -111,6 +111,7 @@ impl AwaitedHooks {
                 prefixes: prefixes.to_vec(),
             },
             has_shared_queue: true,
+            may_end_empty: is_site,
         };
         let overview = deadline
             .retry(session, || rollouts.fetch(session, &[]))

@@ -130,6 +130,7 @@ async fn wait(
             hook: Some(group.hook.clone()),
         },
         has_shared_queue: true,
+        may_end_empty: false,
     };
     awaited
         .follow(session, overview, WaitDeadline::new(limit), false)

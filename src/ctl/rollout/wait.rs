@@ -52,6 +52,8 @@ pub(crate) struct AwaitedRollouts {
     /// Whether the cluster version is at least 5, which is needed to query rollouts by prefix and
     /// to ask hosts whether they are up to date.
     pub(super) has_shared_queue: bool,
+    /// Whether the wait succeeds if all hooks vanish, as when the last service of a site retires.
+    pub(super) may_end_empty: bool,
 }
 
 /// Finds the rollouts that watch one of `prefixes`, or an ancestor or descendant of one.
@@ -70,6 +72,7 @@ pub(crate) async fn find_overlapping(
     let awaited = AwaitedRollouts {
         selection,
         has_shared_queue,
+        may_end_empty: false,
     };
 
     awaited
@@ -92,6 +95,7 @@ pub(super) async fn run(
     let awaited = AwaitedRollouts {
         selection,
         has_shared_queue,
+        may_end_empty: false,
     };
     awaited
         .follow(session, overview, WaitDeadline::new(limit), false)
@@ -267,7 +271,7 @@ impl AwaitedRollouts {
                     targets.observe_hooks(overview, hooks, self.selection.is_named());
 
                     let has_no_hooks = overview.rollouts.is_empty() && targets.hooks.is_empty();
-                    if has_no_hooks && !targets.lacks_reports {
+                    if has_no_hooks && !targets.lacks_reports && !self.may_end_empty {
                         return Err(Exit::refused("no state hook watches the keys any more"));
                     }
 

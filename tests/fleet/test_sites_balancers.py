@@ -84,7 +84,8 @@ def test_a_balancer_keeps_an_instance_that_is_late_in_a_rebuilt_cluster(programs
         shutil.rmtree(site.member.data)
         site.fleet.start_member(site.member).wait_until_served()
         site.ctl("site", "login", "--name", "admin.production")
-        assert set(site.apply().values()) == {"unchanged"}
+        output = site.start_apply("-o", "json")
+        wait_for(lambda: "succeeded" in site.ctl("history"), "the hosts have the site", interval=0.5)
 
         wait_for(lambda: "shop/w1" in site.member.ctl("ls", "--recursive", "/"), "w1 returns", interval=0.5)
         assert [host.list_units()["shop"] for host in (w1, w2)] == before
@@ -93,6 +94,11 @@ def test_a_balancer_keeps_an_instance_that_is_late_in_a_rebuilt_cluster(programs
         w1.run("systemctl", "stop", "shop")
         assert site.list_pages("w3") == {"one w2"}
         assert w3.list_backends() == ["w2"]
+
+    # The apply still waits for the instances.
+    w2.run("systemctl", "start", "etcd-announce@production.shop")
+    w1.run("systemctl", "start", "shop")
+    assert set(json.loads(output.result())["hosts"].values()) == {"unchanged"}
 
 
 def test_a_renamed_service_keeps_running_and_a_renamed_unit_loses_no_request(programs, processes):

@@ -27,11 +27,19 @@ def test_a_unit_that_fails_on_a_new_host_has_its_setting(site):
     assert "web (site production): [" in printed and "\n[" not in printed
 
 
-def test_an_unchanged_apply_warns_of_a_stopped_instance(site):
+def test_a_stopped_instance_fails_an_apply_but_blocks_no_change(site):
     site.hosts["w1"].run("systemctl", "stop", "web", "etcd-announce@production.web")
     wait_for(lambda: site.attempt("status", ".").returncode == FAILED, "the status has the fault", interval=0.5)
 
-    assert "warning: web is " in site.ctl("apply", ".")
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}, "other": {"hosts": ["w2"], "services": ["motd"]}})
+    site.write_service("motd", {"/srv/motd": "hello\n"})
+    printed = site.ctl("apply", ".", status=FAILED)
+    assert "the site is applied, but web is down on w1" in printed and "etcdctl restart web\n" in printed
+    assert site.hosts["w2"].read("/srv/motd") == "hello\n"
+
+    assert not site.read_json("apply", ".", "--timeout", "3s", statuses=(FAILED,))["wait"]["complete"]
+    site.ctl("host", "drain", "w1")
+    assert "warning: not confirmed on w1 (drained): web" in site.ctl("apply", ".")
 
 
 def test_the_history_counts_paths_that_are_too_wide(site):

@@ -11,7 +11,7 @@ use super::credentials::connect_options;
 use super::input::{LoadedSite, allow_missing_option, hosts_option, refuse_flags, secrets_option};
 use super::output::fold_repeats;
 use super::print::report_plan;
-use super::{adoption, consent, failure, results, status};
+use super::{adoption, consent, failure, health, results};
 use crate::api::Api;
 use crate::ctl::change::{
     AppliedFile, ChangeReport, ChangeWait, PendingWrite, QueueWait, Verb, apply as keys_apply,
@@ -306,9 +306,6 @@ impl<'a> SiteJob<'a> {
                     "change {id} has succeeded, but its hosts cannot be listed: {error}"
                 ))
             })?;
-        } else {
-            // Without a change, nothing has checked the health of the services.
-            Box::pin(status::warn_of_problems(session, self.site.name())).await;
         }
         Box::pin(adoption::report_modes(
             session,
@@ -317,6 +314,16 @@ impl<'a> SiteJob<'a> {
             &mut self.report,
         ))
         .await?;
-        results::report_hosts(comparison, &outcome, &mut self.report)
+        results::report_hosts(comparison, &outcome, &mut self.report)?;
+        Box::pin(self.check_health(session)).await
+    }
+
+    async fn check_health(&mut self, session: &Session) -> Result<(), Exit> {
+        let remaining = self.limit.and(Some(self.queue.deadline().remaining()));
+        let checked = health::check_instances(session, self.site.name(), remaining).await;
+        if checked.is_err() {
+            self.report.mark_incomplete();
+        }
+        checked
     }
 }

@@ -3,6 +3,7 @@
 //! - `locate` finds the site of a command, and `credentials` connects to its cluster.
 //! - `input` reads the site and its secrets, `comparison` plans against the cluster, and `print` formats the plan.
 //! - `consent` and `commit` guard an apply, and `results` and `adoption` report it.
+//! - `health` checks the services after an apply.
 
 mod adoption;
 pub(super) mod apply;
@@ -12,6 +13,7 @@ mod consent;
 mod credentials;
 mod diff;
 mod failure;
+mod health;
 pub(super) mod init;
 mod input;
 mod locate;

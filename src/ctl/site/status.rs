@@ -7,8 +7,7 @@ use super::comparison::check_cluster;
 use super::credentials::connect_options;
 use super::locate::{find_enclosing_site, require_site_at};
 use super::output::fold_repeats;
-use crate::ctl::rollout::explain::{RESPONSE_TIMEOUT, to_line};
-use crate::ctl::rollout::print_progress;
+use crate::ctl::rollout::explain::to_line;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::table;
 use crate::ctl::{Exit, GlobalOptions, Output};
@@ -78,22 +77,6 @@ impl SiteScreen {
             text,
             Exit::unless_healthy(!has_problem && !view.services.is_empty()),
         ))
-    }
-}
-
-/// Warns of each service of `site` that has a problem. Prints nothing if the cluster does not respond.
-pub(super) async fn warn_of_problems(session: &Session, site: &str) {
-    let request = session.client.fetch_service_view(site);
-    let Ok(Ok(view)) = tokio::time::timeout(RESPONSE_TIMEOUT, request).await else {
-        return;
-    };
-
-    for service in view.services.iter().filter(|service| is_faulty(service)) {
-        let warning = format!(
-            "etcdctl: warning: {} is {}; see etcdctl status SITE",
-            service.name, service.state
-        );
-        print_progress(session, &to_line(&warning));
     }
 }
 

@@ -117,11 +117,11 @@ fn describe_condition(condition: Condition) -> (&'static str, Level) {
         Condition::Changing => ("changing", Level::Ok),
         Condition::Leaving => ("leaving", Level::Ok),
         Condition::Rebooting => ("rebooting", Level::Warning),
-        Condition::Drained => ("drained", Level::Warning),
+        Condition::Drained => (ServiceHost::DRAINED, Level::Warning),
         Condition::Unconfirmed => ("unconfirmed", Level::Warning),
         Condition::Failed => ("failed", Level::Problem),
         Condition::Stuck => ("stuck", Level::Problem),
-        Condition::Down => ("down", Level::Problem),
+        Condition::Down => (ServiceHost::DOWN, Level::Problem),
         Condition::Silent => ("silent", Level::Problem),
     }
 }

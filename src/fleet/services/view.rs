@@ -61,6 +61,12 @@ pub(crate) struct Advice {
     pub(crate) command: String,
 }
 
+impl ServiceHost {
+    /// The state of a reporting host whose instance is stopped or unhealthy outside a turn.
+    pub(crate) const DOWN: &str = "down";
+    pub(crate) const DRAINED: &str = "drained";
+}
+
 impl Version {
     pub(crate) fn describe(&self) -> String {
         match &self.commit {

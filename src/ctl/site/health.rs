@@ -1,0 +1,131 @@
+//! Checks at the end of an apply that the site's services run.
+//!
+//! The outcome of a change covers only the services that the change has touched.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::ctl::Exit;
+use crate::ctl::rollout::explain::to_line;
+use crate::ctl::rollout::{POLL_INTERVAL, WaitDeadline, print_progress};
+use crate::ctl::session::Session;
+use crate::fleet::report::Level;
+use crate::fleet::rollout::advice::{format_command, format_host_command};
+use crate::fleet::services::view::{ServiceHost, ServiceView};
+
+/// The time that an instance gets to return, as after a boot or in a rebuilt cluster.
+const GRACE: Duration = Duration::from_secs(30);
+
+/// The time that a host's report may lag behind its turn. It applies even if `--timeout` is over.
+const REPORT_DELAY: Duration = Duration::from_secs(2);
+
+/// Fails if an instance stays down on a host that is neither silent nor drained, and warns of the
+/// other faults. `remaining` is what is left of `--timeout`.
+pub(super) async fn check_instances(
+    session: &Session,
+    site: &str,
+    remaining: Option<Duration>,
+) -> Result<(), Exit> {
+    let grace = remaining.unwrap_or(GRACE).clamp(REPORT_DELAY, GRACE);
+    let view = wait_for_instances(session, site, grace).await?;
+    for warning in list_warnings(&view) {
+        print_progress(session, &to_line(&format!("etcdctl: warning: {warning}")));
+    }
+
+    let down = list_down(&view);
+    let Some(&(service, host)) = down.first() else {
+        return Ok(());
+    };
+
+    // Omit the cause, because the output of a health check may quote a secret.
+    let lines = [
+        format!("the site is applied, but {}", describe_down(&down)),
+        "nothing was undone; etcdctl status with the site's path shows the cause".to_owned(),
+        format!(
+            "to restart {service}, one host at a time: {}",
+            format_command("restart", &[service], &[])
+        ),
+        format!(
+            "to take {host} out of service and skip it: {}",
+            format_host_command("drain", host)
+        ),
+    ];
+    Err(Exit::incomplete(
+        lines.map(|line| to_line(&line)).join("\n"),
+    ))
+}
+
+/// Returns the first view in which no instance is down, or else the view after `grace`.
+async fn wait_for_instances(
+    session: &Session,
+    site: &str,
+    grace: Duration,
+) -> Result<ServiceView, Exit> {
+    let deadline = WaitDeadline::new(Some(grace));
+    let mut has_printed = false;
+
+    loop {
+        let read = || session.client.fetch_service_view(site);
+        let view = deadline.retry(session, read).await.map_err(|error| {
+            Exit::incomplete(format!(
+                "the site is applied, but the health of its services cannot be read: {error}"
+            ))
+        })?;
+        let down = list_down(&view);
+        let remaining = deadline.remaining();
+        if down.is_empty() || remaining.is_zero() {
+            return Ok(view);
+        }
+
+        if !has_printed && remaining + REPORT_DELAY < grace {
+            let line = format!(
+                "{}; waiting up to {} s",
+                describe_down(&down),
+                remaining.as_secs()
+            );
+            print_progress(session, &to_line(&line));
+            has_printed = true;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Lists the service and the host of each instance that is down.
+fn list_down(view: &ServiceView) -> Vec<(&str, &str)> {
+    let mut down = Vec::new();
+    for service in &view.services {
+        let hosts = service
+            .hosts
+            .iter()
+            .filter(|host| host.state == ServiceHost::DOWN);
+        down.extend(hosts.map(|host| (service.name.as_str(), host.name.as_str())));
+    }
+    down
+}
+
+fn describe_down(down: &[(&str, &str)]) -> String {
+    let parts = down
+        .iter()
+        .map(|(service, host)| format!("{service} is down on {host}"));
+    Vec::from_iter(parts).join(", ")
+}
+
+/// Describes the hosts that are left out, or have another problem than an instance that is down.
+fn list_warnings(view: &ServiceView) -> Vec<String> {
+    let mut faults = BTreeMap::<_, Vec<&str>>::new();
+    for service in &view.services {
+        for ServiceHost { name, state, level } in &service.hosts {
+            let has_other_problem = *level == Level::Problem && state != ServiceHost::DOWN;
+            if has_other_problem || state == ServiceHost::DRAINED {
+                faults.entry((name, state)).or_default().push(&service.name);
+            }
+        }
+    }
+
+    let warnings = faults.iter().map(|((host, state), services)| {
+        format!("not confirmed on {host} ({state}): {}", services.join(", "))
+    });
+    warnings.collect()
+}

@@ -109,6 +109,9 @@ impl Service {
         for rollout in &mut overview.rollouts {
             if let Some(halt) = &mut rollout.halt {
                 halt.suspects = list_halt_suspects(fleet, &store, &rollout.group);
+                halt.is_undo_futile = halt
+                    .find_latest_suspect()
+                    .is_some_and(|id| store.is_undo_futile(id));
             }
         }
     }

@@ -505,7 +505,6 @@ fn describe_change(change: &KeyChange, entry: &HistoryEntry) -> ChangeFacts {
         },
         since: change.since,
         undoes: change.undoes,
-        is_partial: entry.is_partial,
     }
 }
 

@@ -57,6 +57,7 @@ import { createRecorded, readRecorded } from '../recorded.js';
  * @property {string | null} [step]
  * @property {string | null} [output]
  * @property {boolean} [isOutputWithheld]
+ * @property {boolean} [isUndoFutile]
  * @property {string} [resumeCommand]
  * @property {import('../outcome.js').Suspect[]} [suspects]
  * @typedef {{hook: string, step: string, reason: string, time: number, output: string | null}} Failure

@@ -77,7 +77,7 @@ function createGroup({ api, key, hook, atOnce, halt, pausedAt, hosts, change }, 
  * @param {import('./api.js').Halt} halt
  * @returns {HTMLElement}
  */
-export function describeHalt({ host, index, state, reason, time, step, output, isOutputWithheld, suspects, resumeCommand }) {
+export function describeHalt({ host, index, state, reason, time, step, output, isOutputWithheld, suspects, isUndoFutile, resumeCommand }) {
   const when = time ? formatTime(time * 1000) : `index ${index}`;
   const changes = (suspects ?? []).flatMap((suspect) => (suspect.kind === 'change' ? [Number(suspect.id)] : []));
   return element(
@@ -87,7 +87,7 @@ export function describeHalt({ host, index, state, reason, time, step, output, i
     output && createLog(output),
     isOutputWithheld || !state ? element('p', { class: 'hint' }, OUTPUT_WITHHELD) : null,
     suspects?.length ? element('p', {}, `Suspects: ${describeSuspects(suspects)}`) : null,
-    changes.length > 0 ? createAdvice('To take the change back', `etcdctl undo ${Math.max(...changes)} --wait`) : null,
+    changes.length > 0 && !isUndoFutile ? createAdvice('To take the change back', `etcdctl undo ${Math.max(...changes)} --wait`) : null,
     resumeCommand && createAdvice('To try the same values again after a repair', resumeCommand),
   );
 }

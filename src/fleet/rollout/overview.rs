@@ -127,6 +127,9 @@ pub(crate) struct ListedHalt {
     /// halt has ended, or if the cluster version is below 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) suspects: Option<Vec<Suspect>>,
+    /// Whether an undo of the latest suspected change is no remedy. Members before 0.5.0 never set it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_undo_futile: bool,
 }
 
 /// A host's status in a rollout. `index` (a store index) and `state` (a digest) identify the
@@ -239,9 +242,17 @@ impl ListedHalt {
     /// The value of [`Self::step`] when a service went down after its host had successfully applied the change.
     pub(crate) const OBSERVATION: &str = "observation";
 
+    /// Returns the change whose undo may end the halt.
+    pub(crate) fn find_change_to_undo(&self) -> Option<u64> {
+        if self.is_undo_futile {
+            return None;
+        }
+        self.find_latest_suspect()
+    }
+
     /// Returns the latest suspected change. An earlier one may have values that were replaced
     /// since, which `undo` refuses.
-    pub(crate) fn find_change_to_undo(&self) -> Option<u64> {
+    pub(crate) fn find_latest_suspect(&self) -> Option<u64> {
         let suspects = self.suspects.iter().flatten();
         let ids = suspects.filter_map(|suspect| match suspect {
             Suspect::Change { id } => Some(*id),

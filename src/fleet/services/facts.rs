@@ -25,8 +25,6 @@ pub(crate) struct ChangeFacts {
     /// The store index just before the change.
     pub(crate) since: u64,
     pub(crate) undoes: Option<u64>,
-    /// Whether the history lacks values that an undo would need.
-    pub(crate) is_partial: bool,
 }
 
 #[derive(Clone, Debug, Default)]

@@ -86,7 +86,7 @@ pub(super) fn list_stuck_waits(service: &ServiceFacts) -> Vec<(&str, &ListedBloc
 
 fn explain_halt(service: &ServiceFacts, rollout: &ListedRollout, halt: &ListedHalt) -> Finding {
     let suspect = halt
-        .find_change_to_undo()
+        .find_latest_suspect()
         .and_then(|id| service.find_change(id));
     let subject = suspect.map_or_else(
         || "the rollout".to_owned(),
@@ -99,10 +99,8 @@ fn explain_halt(service: &ServiceFacts, rollout: &ListedRollout, halt: &ListedHa
     let mut finding = Finding::new(Level::Problem, text);
     finding.output.clone_from(&halt.output);
 
-    // To undo an undo would bring back the values that had failed before.
     if let Some(change) = suspect
-        && change.undoes.is_none()
-        && !change.is_partial
+        && !halt.is_undo_futile
     {
         finding = finding.advise(
             "to take the change back",

@@ -18,7 +18,6 @@ fn change(id: u64, undoes: Option<u64>) -> ChangeFacts {
         },
         since: 10 * id,
         undoes,
-        is_partial: false,
     }
 }
 
@@ -180,7 +179,9 @@ fn a_halt_advises_undo_first_unless_an_undo_has_failed() {
     ] {
         let mut service = shop(|host| host.hook = Some(hook(HookStage::Failed, 11)));
         service.changes.insert(0, change(2, undoes));
-        service.rollouts.push(rollout("halt", halt(2)));
+        let mut listed = halt(2);
+        listed["isUndoFutile"] = json!(undoes.is_some());
+        service.rollouts.push(rollout("halt", listed));
 
         let view = summarize(&[service]);
         assert_eq!(view.services[0].state, "halted");

@@ -92,6 +92,13 @@ impl Store {
         self.key_queue().next().map_or(0, |(id, _)| *id)
     }
 
+    /// Returns whether the history lacks the values to undo change `id`, or that change is itself an
+    /// undo. To undo an undo would bring back the values that had failed before.
+    pub(crate) fn is_undo_futile(&self, id: u64) -> bool {
+        let record = self.audit.find(id);
+        record.is_none_or(|record| record.undoes.is_some() || record.is_partial())
+    }
+
     /// Undoes a change on behalf of its author. Returns false, and changes nothing, if the undo is refused.
     pub(in crate::store) fn undo_automatically(
         &mut self,

@@ -266,5 +266,6 @@ fn list_halt(group: &Group, halt: &Halt) -> ListedHalt {
         resume_command: format_resume(group),
         is_output_withheld: false,
         suspects: None,
+        is_undo_futile: false,
     }
 }

@@ -105,6 +105,7 @@ fn list_rollout((group, rollout): (&Group, &Rollout)) -> ListedRollout {
             resume_command: format_resume(group),
             is_output_withheld: false,
             suspects: None,
+            is_undo_futile: false,
         })
     };
 

@@ -1,5 +1,7 @@
 //! The state that a host reports about its `hooks-from` setting, which loads hook definitions from keys in the cluster.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::access::site_layout;
@@ -46,6 +48,9 @@ pub(crate) struct SiteSource {
     /// The diff of the files that the host last refused to overwrite. It may contain secrets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) refused_diff: Option<String>,
+    /// The unit that each service left running when the host last retired it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) running_units: BTreeMap<String, String>,
 }
 
 /// A key whose current value is a hook definition that a host refuses to run.

@@ -72,6 +72,9 @@ pub(crate) struct SiteHost {
     pub(crate) in_force: BTreeSet<String>,
     /// The names of the host's hooks that do not come from the site.
     pub(crate) other_hooks: BTreeSet<String>,
+    /// The unit that each service left running when the host last retired it.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) running_units: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) kept_modes: Vec<KeptMode>,
 }

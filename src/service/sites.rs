@@ -123,6 +123,9 @@ fn add_report(host: &mut SiteHost, report: &Report, site: &str) {
         return;
     }
 
+    if let Some(source) = report.items.find_site() {
+        host.running_units.clone_from(&source.running_units);
+    }
     if host.address.is_none() {
         host.address.clone_from(&report.address);
     }

@@ -42,7 +42,9 @@ def test_a_running_service_is_adopted_only_with_equal_files_and_outlasts_the_sit
 
     site.write_groups({"web": {"hosts": ["w1"]}})
     shutil.rmtree(site.path / "services/web")
-    site.apply()
+    printed = site.ctl("apply", ".")
+    assert "web.service still runs on w1" in printed and "systemctl disable --now web.service\n" in printed
+    assert "the removed service web has left web.service running, with /" in site.ctl("host", "show", "w1")
     assert read_tree(host.root, "srv/*") == {"/srv/web.conf": (b"edited by hand\n", 0o600)}
     assert host.take_steps() == []
 

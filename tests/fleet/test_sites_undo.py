@@ -226,7 +226,7 @@ def test_a_renamed_service_without_files_keeps_running(site):
 
     (site.path / "services/web").rename(site.path / "services/www")
     site.place(www=["w1"])
-    site.apply()
+    assert "still runs on" not in site.ctl("apply", ".")
 
     assert w1.read("/run/prepared") == "ran\n"
     assert w1.list_units()["web"] == pid

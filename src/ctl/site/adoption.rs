@@ -1,4 +1,6 @@
-//! Warns of the modes of the files that an apply has adopted, which its plan could not see.
+//! Warns of what a plan could not see: the modes of adopted files, and the units that outlast their services.
+
+use std::collections::BTreeMap;
 
 use super::comparison::Comparison;
 use super::input::LoadedSite;
@@ -6,9 +8,10 @@ use super::locate::format_diagnostic;
 use super::print::warning_to_json;
 use crate::ctl::Exit;
 use crate::ctl::change::ChangeReport;
-use crate::ctl::rollout::explain::RESPONSE_TIMEOUT;
+use crate::ctl::rollout::explain::{RESPONSE_TIMEOUT, to_line};
 use crate::ctl::rollout::print_progress;
 use crate::ctl::session::Session;
+use crate::fleet::rollout::advice::quote;
 use crate::site::plan::{Action, PlanInput, warn_of_kept_modes};
 
 /// Prints the warnings that the plan lacked, and adds them to `report`.
@@ -48,4 +51,49 @@ pub(super) async fn report_modes(
         "",
         warnings.iter().map(warning_to_json).collect(),
     )
+}
+
+/// Warns of the units that still run on the hosts from which the apply has removed their services.
+pub(super) async fn report_running_units(
+    session: &Session,
+    site: &LoadedSite,
+    comparison: &Comparison,
+    report: &mut ChangeReport,
+) -> Result<(), Exit> {
+    let changes = comparison.plan.changes.iter();
+    let removals = Vec::from_iter(changes.filter(|change| change.effect.action == Action::Remove));
+    if removals.is_empty() {
+        return Ok(());
+    }
+
+    let request = session.client.fetch_site_status(site.name());
+    let Ok(Ok(status)) = tokio::time::timeout(RESPONSE_TIMEOUT, request).await else {
+        let warning =
+            "etcdctl: warning: cannot check whether the units of the removed services still run";
+        print_progress(session, warning);
+        return Ok(());
+    };
+
+    let mut running = BTreeMap::<&str, Vec<&str>>::new();
+    for (name, host) in &status.hosts {
+        for removal in removals
+            .iter()
+            .filter(|removal| removal.hosts.contains(name))
+        {
+            if let Some(unit) = host.running_units.get(&removal.service) {
+                running.entry(unit).or_default().push(name);
+            }
+        }
+    }
+
+    for (unit, hosts) in &mut running {
+        hosts.dedup();
+        let warning = format!(
+            "etcdctl: warning: {unit} still runs on {}, because the site did not create that unit; to stop it there: systemctl disable --now {}",
+            hosts.join(", "),
+            quote(unit)
+        );
+        print_progress(session, &to_line(&warning));
+    }
+    report.add("runningUnits", "", serde_json::json!(running))
 }

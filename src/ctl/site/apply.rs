@@ -314,6 +314,13 @@ impl<'a> SiteJob<'a> {
             &mut self.report,
         ))
         .await?;
+        Box::pin(adoption::report_running_units(
+            session,
+            &self.site,
+            comparison,
+            &mut self.report,
+        ))
+        .await?;
         results::report_hosts(comparison, &outcome, &mut self.report)?;
         Box::pin(self.check_health(session)).await
     }

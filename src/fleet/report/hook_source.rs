@@ -15,6 +15,9 @@ const INCOMPLETE: &str = "incomplete";
 /// The maximum number of rejected hook definitions that a host lists in its report.
 const REJECTED_MAX: usize = 16;
 
+/// The maximum number of units of retired services in a report.
+const RUNNING_UNITS_MAX: usize = 64;
+
 /// The maximum length of a key or prefix in a report. It is large enough for any v2 key, because a
 /// truncated key could not be matched to the change that wrote it.
 pub(super) const KEY_BYTES_MAX: usize = 4096;
@@ -94,6 +97,13 @@ impl SiteSource {
         clean(&mut self.name, NAME_BYTES_MAX);
         if let Some(fault) = &mut self.fault {
             clean(fault, DETAIL_BYTES_MAX);
+        }
+
+        let units = std::mem::take(&mut self.running_units);
+        for (mut service, mut unit) in units.into_iter().take(RUNNING_UNITS_MAX) {
+            clean(&mut service, NAME_BYTES_MAX);
+            clean(&mut unit, NAME_BYTES_MAX);
+            self.running_units.insert(service, unit);
         }
 
         if let Some(diff) = &mut self.refused_diff {

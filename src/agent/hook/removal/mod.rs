@@ -13,7 +13,7 @@ mod site;
 mod task;
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -54,6 +54,8 @@ pub(super) struct Removals {
     host: Rc<RefCell<HostHooks>>,
     /// A warning for each removed hook that has left files.
     pub(super) leftovers: Vec<String>,
+    /// The unit that each service of a site has left running, if this process has retired it.
+    pub(super) running_units: BTreeMap<String, String>,
     clock: Interval,
 }
 
@@ -70,9 +72,14 @@ pub(crate) fn list_leftovers(state: &Path) -> Vec<String> {
             continue;
         }
 
+        let kind = if note.site.is_some() {
+            "service"
+        } else {
+            "hook"
+        };
         if let Some(cause) = &note.missed_reload {
             warnings.push(format!(
-                "the removed hook {name} has not reloaded its program ({cause}), which may still use the removed files; \
+                "the removed {kind} {name} has not reloaded its program ({cause}), which may still use the removed files; \
                  reload or restart it, and delete {}",
                 to_path(state, &name).display()
             ));
@@ -80,9 +87,15 @@ pub(crate) fn list_leftovers(state: &Path) -> Vec<String> {
 
         let paths = owned::list_present(&to_record_path(state, &name));
         if !paths.is_empty() {
+            let paths = describe_paths(&paths);
+            let remains = match &note.running_unit {
+                Some(unit) => {
+                    format!("{unit} running, with {paths}; stop the unit and remove that")
+                }
+                None => format!("{paths}; remove that"),
+            };
             warnings.push(format!(
-                "the removed hook {name} has left {}; remove that, or keep it by deleting {}",
-                describe_paths(&paths),
+                "the removed {kind} {name} has left {remains}, or keep it by deleting {}",
                 to_path(state, &name).display()
             ));
         }
@@ -109,6 +122,7 @@ impl Removals {
             tasks: JoinSet::new(),
             host: Rc::default(),
             leftovers: list_leftovers(&set.state),
+            running_units: BTreeMap::new(),
             clock: aligned_interval(LEFTOVER_INTERVAL),
         }
     }
@@ -201,7 +215,16 @@ impl Removals {
 
     fn note_leftovers(&mut self, name: &str) {
         let mut note = Note::new(&self.directory, Definition::Omitted, State::Ended);
-        note.missed_reload = Note::read(&self.state, name).and_then(|last| last.missed_reload);
+        if let Some(last) = Note::read(&self.state, name) {
+            note.missed_reload = last.missed_reload;
+            note.site = last.site;
+            note.running_unit = last.running_unit;
+        }
+
+        self.running_units.remove(name);
+        if let Some(unit) = &note.running_unit {
+            self.running_units.insert(name.to_owned(), unit.clone());
+        }
 
         let paths = owned::list_present(&to_record_path(&self.state, name));
         let saved = if paths.is_empty() && note.missed_reload.is_none() {
@@ -239,7 +262,14 @@ impl Removals {
         let leaving = pending.map(|(name, removal)| (name, &removal.hook, Presence::Leaving));
 
         let mut hooks = BTreeMap::new();
+        let mut site_units = BTreeSet::new();
         for (name, hook, presence) in running.chain(leaving) {
+            if let Some(site) = &hook.site
+                && presence != Presence::Leaving
+            {
+                site_units.extend(site.unit.clone());
+            }
+
             let record = RenderRecord::peek(&to_record_path(&self.state, name));
             let passed = record.hook.and_then(|source| source.parse().ok());
             let mut after = Vec::new();
@@ -260,6 +290,7 @@ impl Removals {
             is_complete: unusable.is_some(),
             hooks,
             unusable: unusable.unwrap_or_default(),
+            site_units,
         });
     }
 

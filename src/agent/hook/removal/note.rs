@@ -29,6 +29,16 @@ pub(super) struct Note {
         skip_serializing_if = "Option::is_none"
     )]
     pub(super) missed_reload: Option<String>,
+    /// The site of a retired service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) site: Option<String>,
+    /// The unit that still ran when a site's service was retired.
+    #[serde(
+        default,
+        rename = "running-unit",
+        skip_serializing_if = "Option::is_none"
+    )]
+    pub(super) running_unit: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +84,8 @@ impl Note {
             index: 0,
             state,
             missed_reload: None,
+            site: None,
+            running_unit: None,
         }
     }
 

@@ -15,6 +15,8 @@ pub(super) struct HostHooks {
     pub(super) hooks: BTreeMap<String, HookFacts>,
     /// The name and the text of each definition that this host cannot use.
     pub(super) unusable: Vec<(String, String)>,
+    /// The units of the site's services that stay on this host.
+    pub(super) site_units: BTreeSet<String>,
 }
 
 pub(super) struct HookFacts {
@@ -141,6 +143,7 @@ mod tests {
                 ("site".to_owned(), to_facts(dest, after, presence)),
             ]),
             unusable: Vec::new(),
+            site_units: BTreeSet::new(),
         }
     }
 

@@ -217,7 +217,22 @@ impl RemovalTask {
             return Ok(());
         };
 
-        self.retire(undone_since, begun).await
+        self.retire(undone_since, begun).await?;
+        Box::pin(self.note_running_unit()).await;
+        Ok(())
+    }
+
+    /// Records whether a site's service leaves a running unit that no other service has.
+    async fn note_running_unit(&mut self) {
+        let (Some(site), Some(retirement)) = (self.hook.site_name(), &self.retirement) else {
+            return;
+        };
+        let unit = retirement.find_running_unit().await;
+
+        self.note.site = Some(site.to_owned());
+        self.note.running_unit = unit.filter(|unit| !self.host.borrow().site_units.contains(unit));
+        // Ignore an error, because the retirement is complete, and only a message depends on the note.
+        let _ = self.note.save(&self.state, &self.name);
     }
 
     /// Retires the hook. `begun` has the units of an earlier attempt that has changed the host.

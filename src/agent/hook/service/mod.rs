@@ -326,8 +326,12 @@ impl Service {
                 });
             }
         }
-        self.key_hooks
-            .report(&self.notify, is_settled, &self.removals.leftovers);
+        self.key_hooks.report(
+            &self.notify,
+            is_settled,
+            &self.removals.leftovers,
+            &self.removals.running_units,
+        );
     }
 
     /// Marks the hook `name` as failing, because its definition could not be loaded. Does nothing

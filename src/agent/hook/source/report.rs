@@ -1,5 +1,7 @@
 //! Publishes the status entry `hooks-from`.
 
+use std::collections::BTreeMap;
+
 use super::KeyHooks;
 use super::loader::{Loader, NOT_APPLIED};
 use crate::agent::hook::notify::Notify;
@@ -18,6 +20,7 @@ impl KeyHooks {
         notify: &Notify,
         is_settled: bool,
         leftovers: &[String],
+        running_units: &BTreeMap<String, String>,
     ) {
         // Do not publish if a local hook is itself named `hooks-from`, because that would overwrite
         // the hook's status. Older releases allowed that name.
@@ -34,7 +37,7 @@ impl KeyHooks {
         let before = notify
             .update(SOURCE_NAME, |status| status.hooks_from.take())
             .unwrap_or_default();
-        let source = self.to_source(&before, is_settled);
+        let source = self.to_source(&before, is_settled, running_units);
         let origins = self.opt_in.clone().list_origins();
         let labels = Vec::from_iter(origins.flat_map(|origin| origin.list_labels()));
 
@@ -74,7 +77,12 @@ impl KeyHooks {
         );
     }
 
-    fn to_source(&self, before: &HookSource, is_settled: bool) -> HookSource {
+    fn to_source(
+        &self,
+        before: &HookSource,
+        is_settled: bool,
+        running_units: &BTreeMap<String, String>,
+    ) -> HookSource {
         let to_index = |loader: &Loader, reported: u64| {
             if is_settled {
                 loader.index
@@ -90,6 +98,7 @@ impl KeyHooks {
             ),
             fault: self.site.find_fault(),
             refused_diff: None,
+            running_units: running_units.clone(),
         });
 
         let HookPrefixes { api, prefixes } = self.opt_in.prefixes.clone().unwrap_or_default();

@@ -74,6 +74,14 @@ impl Retirement {
         )
     }
 
+    /// Returns the service's unit if it is known to run.
+    pub(in crate::agent::hook) async fn find_running_unit(&self) -> Option<String> {
+        if self.attempt.is_unit_down().await.ok()? {
+            return None;
+        }
+        self.attempt.site_unit().cloned()
+    }
+
     /// Returns what the operator can do about a failure that retries alone may not end.
     pub(in crate::agent::hook) fn advise(&self, error: &ApplyError) -> Option<String> {
         let unit = self.attempt.site_unit()?;

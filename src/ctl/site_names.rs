@@ -7,10 +7,10 @@ use crate::api::Api;
 use crate::fleet::history::HistoryEntry;
 use crate::fleet::rollout::Group;
 use crate::fleet::site::layout;
-use crate::fleet::site_names::shorten_commit;
 pub(super) use crate::fleet::site_names::{
     COMMIT_LABEL, DIRTY_MARK, name_key, name_keys, split_commit,
 };
+use crate::fleet::site_names::{name_steps, shorten_commit};
 
 /// Returns the site and the service of a hook, if a site has generated that hook.
 pub(super) fn find_service(group: &Group) -> Option<(&str, &str)> {
@@ -46,10 +46,10 @@ pub(super) fn find_site(change: &HistoryEntry) -> Option<String> {
     })
 }
 
-/// Does the same as [`name_keys`] for a text about a hook, if that is a site's service.
+/// Does the same as [`name_keys`] and [`name_steps`] for a text about a hook, if that is a site's service.
 pub(super) fn name_keys_of(group: &Group, text: &str) -> String {
     match find_service(group) {
-        Some((site, _)) => name_keys(site, text),
+        Some((site, _)) => name_keys(site, &name_steps(text)),
         None => text.to_owned(),
     }
 }
@@ -64,7 +64,7 @@ pub(super) fn name_rollout(subject: &str) -> String {
 }
 
 pub(super) fn name_keys_in_error(site: &str, mut exit: Exit) -> Exit {
-    exit.message = name_keys(site, &exit.message);
+    exit.message = name_keys(site, &name_steps(&exit.message));
     exit
 }
 

@@ -12,6 +12,32 @@ pub(crate) const COMMIT_LABEL: &str = "Commit: ";
 /// The suffix of a commit whose directory had uncommitted edits.
 pub(crate) const DIRTY_MARK: &str = "+dirty";
 
+/// The words after the path, in the reason of a host that refuses to overwrite a file.
+pub(crate) const REFUSAL: &str = "differs, and the site has not written it";
+
+/// Names the generated step `verify` as a site's author knows it. Keeps the quoted output of commands.
+pub(crate) fn name_steps(text: &str) -> String {
+    let mut named = String::new();
+    for line in text.split_inclusive('\n') {
+        if line.trim_start().starts_with('|') {
+            named.push_str(line);
+            continue;
+        }
+
+        // Require the text before the step, because the name of a service or a host may end in `verify`.
+        let line = line
+            .replace("in the step verify", "in the health check")
+            .replace("edited verify", "edited health check")
+            .replace(": verify: ", ": health check: ")
+            .replace("(verify: ", "(health check: ");
+        match line.strip_prefix("verify: ") {
+            Some(result) => named.extend(["health check: ", result]),
+            None => named.push_str(&line),
+        }
+    }
+    named
+}
+
 /// Replaces each key and prefix of `site` in `text` by its name.
 pub(crate) fn name_keys(site: &str, text: &str) -> String {
     let is_separator = |letter: char| !letter.is_ascii_alphanumeric() && !"/._-~".contains(letter);
@@ -127,6 +153,23 @@ mod tests {
             ("/services/shop/h2", "/services/shop/h2"),
         ] {
             assert_eq!(name_keys("live", text), expected);
+        }
+    }
+
+    #[test]
+    fn the_step_verify_is_the_health_check() {
+        for (text, expected) in [
+            ("verify: exit 1", "health check: exit 1"),
+            (
+                "failed on verify: verify: exit 1",
+                "failed on verify: health check: exit 1",
+            ),
+            (
+                "in the step verify\n  | tls: verify: no\n",
+                "in the health check\n  | tls: verify: no\n",
+            ),
+        ] {
+            assert_eq!(name_steps(text), expected);
         }
     }
 

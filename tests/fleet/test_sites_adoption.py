@@ -29,6 +29,7 @@ def test_a_running_service_is_adopted_only_with_equal_files_and_outlasts_the_sit
     site.write_service("web", {"/srv/web.conf": "from git\n"}, restart="web")
     printed = site.ctl("apply", ".", status=FAILED)
     assert "/srv/web.conf" in printed and "edited by hand" not in printed
+    assert printed.count("has not written it") == 1 and "etcdctl site diff w1\n" in printed and "HOST" not in printed
     wait_for(lambda: "edited by hand" in site.attempt("site", "diff", "w1").stdout, "the diff is shown", interval=0.5)
 
     site.write("services/web/files/srv/web.conf", "edited by hand\n")

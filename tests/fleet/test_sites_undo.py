@@ -107,7 +107,8 @@ def test_a_health_command_that_is_too_slow_for_the_announcer_withdraws_nothing(s
     before = site.hosts["w1"].list_units()
 
     site.write_service("web", {}, restart="web", health="sleep 5", **{"health-timeout": 6})
-    assert "3.3 s" in site.ctl("apply", ".", status=FAILED)
+    printed = site.ctl("apply", ".", status=FAILED)
+    assert "3.3 s" in printed and "health check: " in printed and "verify" not in printed
     assert site.hosts["w1"].list_units() == before
 
 

@@ -10,12 +10,13 @@ use tokio::time::timeout;
 
 use super::suspects::describe_origin;
 use crate::ctl::session::Session;
-use crate::ctl::site_names::find_service;
+use crate::ctl::site_names::{find_service, name_keys_of};
 use crate::fleet::report::{self, view::Presence};
 use crate::fleet::rollout::advice::{
     format_command, format_host_command, format_resume, format_undo,
 };
 use crate::fleet::rollout::{Group, ListedBlocker, ListedHalt, ListedHost, ListedRollout, Phase};
+use crate::fleet::site_names::{REFUSAL, name_steps};
 
 /// The timeout for optional requests, such as those that only add detail to a message.
 ///
@@ -112,7 +113,7 @@ pub(crate) fn summarize_halt(group: &Group, halt: &ListedHalt) -> String {
         "{}: failed on {}: {}",
         describe(group),
         halt.host,
-        halt.reason
+        name_keys_of(group, &halt.reason)
     ))
 }
 
@@ -132,25 +133,39 @@ pub(super) async fn describe_cause(
     rollout: &ListedRollout,
     halt: &ListedHalt,
 ) -> Vec<String> {
-    let mut lines = describe_step(session, halt);
+    let mut lines = describe_step(session, &rollout.group, halt);
     let origin = describe_origin(session, rollout, halt).await;
     lines.extend(origin.iter().map(|line| to_line(line)));
     lines
 }
 
 /// Describes the hook step that halted a rollout: when it failed, its name, and its output.
-pub(super) fn describe_step(session: &Session, halt: &ListedHalt) -> Vec<String> {
+pub(super) fn describe_step(session: &Session, group: &Group, halt: &ListedHalt) -> Vec<String> {
+    if halt.reason.contains(REFUSAL) {
+        return vec![advise_diff(&halt.host)];
+    }
+
     let facts = [
         halt.time
             .and_then(format_time)
             .map(|time| format!("at {time}")),
         halt.step.as_ref().map(|step| format!("in the step {step}")),
     ];
-    let mut lines = vec![Vec::from_iter(facts.into_iter().flatten()).join(", ")];
+    let mut summary = Vec::from_iter(facts.into_iter().flatten()).join(", ");
+    if group.to_site().is_some() {
+        summary = name_steps(&summary);
+    }
+    let mut lines = vec![summary];
     lines.retain(|line| !line.is_empty());
 
     lines.extend(describe_output(session, halt));
     lines.iter().map(|line| to_line(line)).collect()
+}
+
+/// Returns the advice for a file that `host` refuses to overwrite. No command has run in that case.
+pub(super) fn advise_diff(host: &str) -> String {
+    let command = format_command("site diff", &[host], &[]);
+    to_line(&format!("to see the difference: {command}"))
 }
 
 pub(super) fn format_time(seconds: u64) -> Option<String> {

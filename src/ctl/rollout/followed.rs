@@ -113,9 +113,14 @@ impl FollowedChange {
         //
         // - Show a halted hook as "waiting", because the current change may still end the halt.
         // - Show a failed hook as "waiting" until two consecutive polls report the same failure.
+        // - Show a site's service as "waiting" while it lacks the rights that the change grants.
         for (step, hook) in steps.iter_mut().zip(&self.progress.hooks) {
             let is_new_failure = hook.stage.is_failure() && !previous.contains(hook);
-            if is_new_failure || step.state == name_stage(HookStage::Halted) {
+            let awaits_rights = find_service(&hook.group).is_some()
+                && step
+                    .detail
+                    .is_some_and(|detail| detail.contains("may not read the keys"));
+            if is_new_failure || awaits_rights || step.state == name_stage(HookStage::Halted) {
                 step.state = name_stage(HookStage::Waiting);
                 step.detail = None;
             }
@@ -403,7 +408,7 @@ impl FollowedChange {
             let has_output = halt.output.is_some() || halt.is_output_withheld;
             let has_lost_service = halt.step.as_deref() == Some(ListedHalt::OBSERVATION);
             if has_output || has_lost_service {
-                return explain::describe_step(session, halt);
+                return explain::describe_step(session, &hook.group, halt);
             }
 
             // The halt record lacks the failed command's output, so fetch the output from the

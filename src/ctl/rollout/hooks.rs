@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use super::explain::{describe, to_line};
+use super::explain::{advise_diff, describe, to_line};
 use crate::ctl::failures::describe_failure;
 use crate::ctl::session::Session;
 use crate::ctl::site_names::{find_service, name_keys_of};
 use crate::fleet::hook_keys::SOURCE_NAME;
 use crate::fleet::rollout::advice::format_host_command;
 use crate::fleet::rollout::{Group, HookResult, HookStage, ListedHost, ListedRollout, Overview};
+use crate::fleet::site_names::REFUSAL;
 
 /// The maximum number of failed hooks whose output is printed. A hook without a `rollout` setting
 /// can fail on all hosts at once, but usually in the same way, so a few examples are enough.
@@ -56,8 +57,10 @@ impl<'a> HookLine<'a> {
 
     /// Returns a text such as `w1: failed (exit 3)`.
     pub(super) fn describe(&self) -> String {
+        // Leave the long reason for a refused file to the error that follows.
         let detail = self
             .detail
+            .filter(|detail| !detail.contains(REFUSAL))
             .map(|detail| format!(" ({})", name_keys_of(self.group, detail)));
         to_line(&format!(
             "{}: {}{}",
@@ -166,6 +169,14 @@ pub(super) async fn detail_hook(
     hook: &HookResult,
     min_index: u64,
 ) -> Vec<String> {
+    if hook
+        .reason
+        .as_ref()
+        .is_some_and(|reason| reason.contains(REFUSAL))
+    {
+        return vec![advise_diff(&hook.host)];
+    }
+
     let mut lines = Vec::new();
     if hook.stage == HookStage::Failed {
         lines = describe_failure(session, &hook.host, &hook.group.hook, min_index).await;

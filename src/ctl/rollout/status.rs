@@ -7,6 +7,7 @@ use super::explain::{self, SilentHosts, describe, name_phase, to_line};
 use super::faults::{HostFault, list_host_faults, list_unhealthy_instances};
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
+use crate::ctl::site_names::name_keys_of;
 use crate::ctl::terminal::table;
 use crate::fleet::rollout::advice::{format_host_command, format_unpause};
 use crate::fleet::rollout::{ListedHost, ListedRollout, Overview};
@@ -112,7 +113,9 @@ async fn format_rollout(
     if let Some(halt) = &rollout.halt {
         text += &to_line(&format!(
             "; halted, since index {} failed on {}: {}",
-            halt.index, halt.host, halt.reason
+            halt.index,
+            halt.host,
+            name_keys_of(&rollout.group, &halt.reason)
         ));
         for line in explain::detail_halt(session, rollout, halt).await {
             text += &format!("\n  {line}");
@@ -183,7 +186,7 @@ fn format_row(rollout: &ListedRollout, host: &ListedHost, silent: &SilentHosts) 
         host.index.to_string(),
         (host.applied_index).map_or_else(|| "-".to_owned(), |index| index.to_string()),
         if host.has_turn { "yes" } else { "-" }.to_owned(),
-        to_line(reason.unwrap_or_default()),
+        to_line(&name_keys_of(&rollout.group, reason.unwrap_or_default())),
     ]
 }
 

@@ -11,6 +11,7 @@ use crate::fleet::rollout::advice::{
 use crate::fleet::rollout::coordinator::AnnouncerState;
 use crate::fleet::rollout::{HookStage, ListedBlocker, ListedHalt, ListedRollout};
 use crate::fleet::site::layout;
+use crate::fleet::site_names::REFUSAL;
 use crate::util::plural::counted;
 
 /// The order among findings of one level. A cause comes before the waits that it leads to.
@@ -228,8 +229,9 @@ fn explain_hook(
         Some(reason) => format!("{name} {state}: {reason}"),
         None => format!("{name} {state}"),
     };
-    let mut finding = Finding::new(level, text).advise_details(name);
+    let mut finding = Finding::new(level, text);
     finding.output.clone_from(&hook.output);
+    finding = finding.advise_details(name);
     if hook.output.is_none() {
         finding = finding.advise_log(name, "etcd-hooks");
     }
@@ -368,7 +370,14 @@ impl Finding {
         self
     }
 
-    fn advise_details(self, host: &str) -> Self {
+    fn advise_details(mut self, host: &str) -> Self {
+        if self.text.contains(REFUSAL) {
+            // The output only repeats the reason.
+            self.output = None;
+            let command = format_command("site diff", &[host], &[]);
+            return self.advise("to see the difference, as an administrator", command);
+        }
+
         self.advise(
             "for details, as an administrator",
             format_host_command("show", host),

@@ -7,7 +7,7 @@ use super::facts::{Condition, HostFacts, ServiceFacts};
 use super::findings::{list_findings, list_stuck_waits};
 use super::view::{Finding, ListedService, ServiceHost, ServiceView, Version};
 use crate::fleet::report::Level;
-use crate::fleet::site_names::name_keys;
+use crate::fleet::site_names::{name_keys, name_steps};
 
 pub(crate) fn summarize(services: &[ServiceFacts]) -> ServiceView {
     let sites = BTreeSet::from_iter(services.iter().map(|service| &service.site));
@@ -47,7 +47,7 @@ pub(crate) fn summarize(services: &[ServiceFacts]) -> ServiceView {
 }
 
 fn use_site_names(site: &str, finding: &mut Finding) {
-    finding.text = name_keys(site, &finding.text);
+    finding.text = name_keys(site, &name_steps(&finding.text));
     for advice in &mut finding.advice {
         advice.purpose = name_keys(site, &advice.purpose);
     }

@@ -215,7 +215,7 @@ fn an_undone_failure_is_explained_until_the_next_change() {
     service.rollouts.push(rollout("endedHalt", halt(2)));
     assert_eq!(
         summarize(std::slice::from_ref(&service)).findings[0].text,
-        "change 2 (commit c2) was undone after it failed on h1: verify: exit status 1"
+        "change 2 (commit c2) was undone after it failed on h1: health check: exit status 1"
     );
 
     let mut faulty = service.clone();

@@ -34,6 +34,7 @@ use crate::agent::hook::{PrintLine, elsewhere};
 use crate::agent::rollout::turn::Loss;
 use crate::client::Client;
 use crate::fleet::rollout::state::FollowerName;
+use crate::fleet::site_names::REFUSAL;
 
 /// The context that a hook needs to apply a change on this host: its settings, client and state
 /// file.
@@ -166,7 +167,7 @@ pub(crate) enum ApplyError {
     HookCheck(Outcome),
     /// A site would replace a file that no hook has written. `diff` may contain secrets.
     #[error(
-        "{path} differs, and the site has not written it; see `etcdctl site diff HOST`, or set `overwrite: true`"
+        "{path} {refusal}; correct the site's copy, or set `overwrite: true`", refusal = REFUSAL
     )]
     Foreign { path: PathBuf, diff: String },
     #[error("prepare {0}; no file was replaced")]

@@ -39,3 +39,14 @@ def test_the_site_yaml_of_another_program_blocks_no_command(programs, tmp_path):
     for text in "", "name: [\n", "name: production\ngroups: {}\n":
         checkout.write("site.yaml", text)
         assert "site.yaml:" in checkout.ctl(*history, status=MISTAKE)
+
+
+def test_a_command_before_the_login_names_the_missing_certificate(programs, tmp_path):
+    checkout = SiteDirectory(programs, tmp_path)
+    checkout.ctl("init", ".")
+    offline = ["unshare", "--net"]
+
+    for command in ["status"], ["rollout", "pause", "shop"]:
+        printed = checkout.ctl(*command, status=MISTAKE, wrapper=offline)
+        assert "etcdctl site login" in printed and "127.0.0.1" not in printed
+    assert "etcdctl site login" in checkout.attempt("host", "list", wrapper=offline).stderr

@@ -7,12 +7,13 @@ use clap::ArgMatches;
 use super::credentials::connect_options;
 use super::locate::find_site;
 use crate::ctl::policy::{Policy, SocketUse};
-use crate::ctl::{Exit, GlobalOptions};
+use crate::ctl::{Exit, GlobalOptions, Output};
+use crate::host::stderr;
 use crate::site::{find_site_file, is_for_other_program, read_name_and_members};
 
-/// The commands whose arguments name a site's services or changes. They must never reach another
+/// The commands that show or name a site's services or changes. They must never reach another
 /// cluster by default.
-const SITE_VERBS: [&str; 4] = ["history", "restart", "site", "undo"];
+const SITE_VERBS: [&str; 6] = ["history", "restart", "rollout", "site", "status", "undo"];
 
 /// Returns the options of the command `verb`, with the members and the certificate of its site, if any.
 pub(in crate::ctl) fn select_cluster(
@@ -41,10 +42,8 @@ pub(in crate::ctl) fn select_cluster(
     };
 
     // Ignore a site.yaml that merely lies around, such as an Ansible playbook.
-    let is_required = is_explicit
-        || (SITE_VERBS.contains(&verb)
-            && file.with_file_name("services").is_dir()
-            && !is_for_other_program(&file));
+    let is_site = || file.with_file_name("services").is_dir() && !is_for_other_program(&file);
+    let is_required = is_explicit || (SITE_VERBS.contains(&verb) && is_site());
     let connected = read_name_and_members(&file)
         .map_err(Exit::from)
         .and_then(|header| {
@@ -55,7 +54,17 @@ pub(in crate::ctl) fn select_cluster(
             })
         });
     match connected {
-        Err(_) if !is_required => Ok(global),
+        // Other commands must keep working for root on a member, who needs no certificate.
+        Err(exit) if !is_required => {
+            if is_site() && !global.has_given_peers && global.output != Output::Json {
+                stderr::line(format_args!(
+                    "etcdctl: warning: ignoring {}: {}",
+                    file.display(),
+                    exit.reason()
+                ));
+            }
+            Ok(global)
+        }
         result => result,
     }
 }

@@ -8,6 +8,7 @@ use super::own::{Reporter, summarize};
 use super::table::{Full, HOSTS_MAX, RETENTION, SILENCE, Table};
 use super::view::{self, Check, Drain, Host, Presence};
 use super::*;
+use crate::fleet::rollout::Overview;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -63,6 +64,37 @@ fn list(recorded: &[Host], table: &Table, now: Instant) -> Vec<Host> {
         now,
         Timestamp::UNIX_EPOCH,
     )
+}
+
+#[test]
+fn a_service_is_excused_only_during_its_own_turn() {
+    let now = Instant::now();
+    let mut table = Table::default();
+    let services =
+        ["live.edge", "live.shop"].map(|name| Item::new(name, "failing", Level::Problem));
+    let items = Items {
+        services: services.into(),
+        ..Items::default()
+    };
+    store(&mut table, report("w1", items), now);
+
+    for (phase, state, problems) in [("changing", "changing", 1), ("applied", "failing", 2)] {
+        let rollout = serde_json::json!({
+            "api": "v2", "key": "/sites/live/services/shop", "hook": "shop", "atOnce": 1,
+            "hosts": [{"name": "w1", "phase": phase, "index": 1, "state": "", "hasTurn": true, "recursive": true}],
+        });
+        let records = Overview {
+            rollouts: vec![serde_json::from_value(rollout).expect("a rollout")],
+            ..Overview::default()
+        };
+        let mut recorded = BTreeMap::new();
+        view::add_records(&mut recorded, records);
+
+        let host = view::list_hosts(recorded, &table, now, Timestamp::UNIX_EPOCH).remove(0);
+        assert_eq!(host.items.services[0].state, "failing");
+        assert_eq!(host.items.services[1].state, state);
+        assert_eq!(host.problems.len(), problems);
+    }
 }
 
 #[test]

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::table::{Entry, SILENCE, Table};
 use super::{
-    DETAIL_BYTES_MAX, Item, Items, Level, RefusedHost, Report, UNKNOWN, clean, digest_machine_id,
+    DETAIL_BYTES_MAX, Item, Items, Level, NOT_RUNNING, RefusedHost, Report, UNKNOWN, clean,
+    digest_machine_id,
 };
 use crate::fleet::rollout::advice::format_resume;
 use crate::fleet::rollout::progress::INCOMPLETE_REPORT_ADVICE;
@@ -79,6 +80,9 @@ pub(crate) struct Host {
     /// The digest of the host's machine id, used to find which host holds the reboot lock.
     #[serde(skip)]
     machine: Option<u64>,
+    /// The announcers of the site's services whose turn is running, each as `SITE.SERVICE`.
+    #[serde(skip)]
+    changing: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -246,6 +250,7 @@ impl Host {
             rollouts: Vec::new(),
             problems: Vec::new(),
             machine: None,
+            changing: Vec::new(),
         }
     }
 
@@ -319,6 +324,7 @@ impl Host {
         self.machine = report.machine;
         self.items = report.items.clone();
         self.items.remove_failures();
+        self.excuse_changing_services();
 
         if self.state != Presence::Reporting {
             for item in self.items.lists_mut().into_iter().flatten() {
@@ -337,6 +343,17 @@ impl Host {
         if entry.is_contested(now) {
             let text = "two daemons report under this name";
             self.add_problem(Level::Problem, Check::Name, text);
+        }
+    }
+
+    /// Shows a service that is down in its own turn as changing. The turn fails if it stays down.
+    fn excuse_changing_services(&mut self) {
+        for service in &mut self.items.services {
+            let is_down = matches!(service.state.as_str(), "failing" | "starting" | NOT_RUNNING);
+            if is_down && self.changing.contains(&service.name) {
+                Phase::Changing.name().clone_into(&mut service.state);
+                service.level = Level::Ok;
+            }
         }
     }
 
@@ -473,6 +490,13 @@ pub(crate) fn add_records(hosts: &mut BTreeMap<String, Host>, records: Overview)
 
     for rollout in &records.rollouts {
         for host in &rollout.hosts {
+            if let Some(site) = rollout.group.to_site()
+                && host.phase == Phase::Changing
+            {
+                let announcer = format!("{site}.{}", rollout.group.hook);
+                find(hosts, &host.name).changing.push(announcer);
+            }
+
             let (state, level) = rate_participant(rollout, host);
             let item = Item::new(&rollout.group.hook, state, level).with_key(&rollout.group.key);
             find(hosts, &host.name).rollouts.push(Item {

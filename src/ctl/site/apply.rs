@@ -17,7 +17,7 @@ use crate::ctl::change::{
     AppliedFile, ChangeReport, ChangeWait, PendingWrite, QueueWait, Verb, apply as keys_apply,
 };
 use crate::ctl::rollout::explain::RESPONSE_TIMEOUT;
-use crate::ctl::rollout::{AwaitedHooks, print_progress};
+use crate::ctl::rollout::{AwaitedHooks, WaitDeadline, print_progress};
 use crate::ctl::session::{self, Session};
 use crate::ctl::site_names::name_keys_in_error;
 use crate::ctl::{Exit, GlobalOptions, Output, args};
@@ -281,7 +281,8 @@ impl<'a> SiteJob<'a> {
             limit: self.limit,
             report: &mut self.report,
         };
-        if let Err(mut exit) = wait.follow(hooks, self.queue.deadline()).await {
+        let deadline = self.queue.deadline();
+        if let Err(mut exit) = wait.follow(hooks, deadline.clone()).await {
             let masked = results::mask_output(&exit.message, &secret_lines);
             exit.message = fold_repeats(&masked).join("\n");
             if let Some(id) = change.id {
@@ -322,11 +323,15 @@ impl<'a> SiteJob<'a> {
         ))
         .await?;
         results::report_hosts(comparison, &outcome, &mut self.report)?;
-        Box::pin(self.check_health(session)).await
+        Box::pin(self.check_health(session, &deadline)).await
     }
 
-    async fn check_health(&mut self, session: &Session) -> Result<(), Exit> {
-        let remaining = self.limit.and(Some(self.queue.deadline().remaining()));
+    async fn check_health(
+        &mut self,
+        session: &Session,
+        deadline: &WaitDeadline,
+    ) -> Result<(), Exit> {
+        let remaining = self.limit.and(Some(deadline.remaining()));
         let checked = health::check_instances(session, self.site.name(), remaining).await;
         if checked.is_err() {
             self.report.mark_incomplete();

@@ -1,6 +1,6 @@
 """Ordinary mistakes in the example site are refused with their file and line. Needs root.
 
-The mistakes were chosen from the guide, without knowledge of the checks. Five more show only on a booted host, and
+A model chose the mistakes from the guide, without knowledge of the checks. Five more show only on a booted host, and
 are in `scenario_shop_mistakes` of tests/system.
 """
 

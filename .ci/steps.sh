@@ -67,34 +67,36 @@ run_system_tests() {
 }
 
 # start_jobs_before STEP: start the jobs of later steps that run beside this one, whether it is selected or not.
+#
+# Suites of real processes mostly wait, so they start early and have the normal priority. Jobs that only compute use the
+# remaining CPU time. Among those, the jobs that need cargo's lock are preferred, because they cannot run side by side.
 start_jobs_before() {
   if [ "$1" = test-all ]; then
     ! is_selected v3 || start_job v3-tools tests/v3/run --prepare
     ! is_selected clients || niceness=10 start_job_after release client-tools tests/clients/run --prepare
   fi
+  if [ "$1" = test-all ] && is_selected simulation; then
+    start_release
+    start_job_after release simulation env OXETCD_SEEDS="${CI_SEEDS:-1000}" "$programs/examples/seeds"
+  fi
   # The images of the booted hosts. A suite that needs one sooner waits for its lock.
   if [ "$1" = instructions ] && is_selected packages; then
     niceness=0 start_job hosts bash -ec '. tests/system/hosts.sh; hosts_base; hosts_cloud_base; hosts_shop_base; hosts_etcd_base'
   fi
-  # The simulation only computes, and the suites from here on mostly wait.
-  if [ "$1" = faults ] && is_selected simulation; then
-    await_release
-    start_job simulation env OXETCD_SEEDS="${CI_SEEDS:-1000}" "$programs/examples/seeds"
-  fi
-  # The soak mostly waits too. It has a high priority, because a starved host would fail a good change.
+  # The soak has a high priority, because a starved host would fail a good change.
   if [ "$1" = faults ] && is_selected soak; then
     await_release
     niceness=-5 start_job soak tests/soak/run --programs "$programs" --seed "${CI_SOAK_SEED:-0}" --fleets 6 --sites 1 --seconds 150
   fi
   if [ "$1" = instructions ] && is_selected format; then
     cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
-    niceness=0 start_job clippy cargo clippy --quiet --all-targets -- -D warnings
+    niceness=10 start_job clippy cargo clippy --quiet --all-targets -- -D warnings
   fi
   if [ "$1" = instructions ] && is_selected rustdoc; then
-    niceness=0 start_job_after clippy rustdoc env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib
+    niceness=10 start_job_after clippy rustdoc env RUSTDOCFLAGS="-D warnings" cargo doc --quiet --no-deps --lib
   fi
   if [ "$1" = instructions ] && is_selected api; then
-    niceness=0 start_job_after rustdoc api tests/api/run
+    niceness=10 start_job_after rustdoc api tests/api/run
   fi
   if [ "$1" = instructions ] && is_selected packages; then
     # Wait for the jobs of low priority, which would hardly advance beside the booted hosts.
@@ -108,11 +110,11 @@ start_jobs_before() {
   if [ "$1" = discovery ] && is_selected v3; then
     await_release
     count_job v3-tools
-    # More workers than cores, since most tests wait.
-    niceness=0 start_job v3 tests/v3/run --programs "$programs" --numprocesses 5 --dist loadfile --durations 25
+    # A worker and its processes use about a seventh of a core.
+    niceness=0 start_job v3 tests/v3/run --programs "$programs" --numprocesses 7 --dist loadfile --durations 25
   fi
   # After the soak, whose fleets the booting hosts would starve.
-  if [ "$1" = clients ] && is_selected packages; then
+  if [ "$1" = docs ] && is_selected packages; then
     await_job packages
     niceness=0 start_job_after soak system bash -ec "$(declare -f run_system_tests); run_system_tests ${work@Q}/package"
   fi
@@ -138,12 +140,9 @@ step_test() { run_cargo_test; }
 define test-all root 'strace iproute2 systemd curl openssl' 'cargo test with the ignored tests, without the seeds of the simulation'
 step_test_all() {
   run_cargo_test --include-ignored "${seed_tests[@]/#/--skip=}" "--skip=$rollout_tests"
-  counted run_rollout_tests
-}
-
-run_rollout_tests() {
-  nice cargo rustc --quiet --example rollouts -- --test -C opt-level=1 -C codegen-units=1 -C overflow-checks=on &&
-    nice "$target/debug/examples/rollouts" --quiet "$rollout_tests"
+  niceness=10 start_job rollouts bash -ec "
+    cargo rustc --quiet --example rollouts -- --test -C opt-level=1 -C codegen-units=1 -C overflow-checks=on
+    exec nice ${target@Q}/debug/examples/rollouts --quiet $rollout_tests"
 }
 
 run_cargo_test() {
@@ -196,6 +195,16 @@ step_alerts() {
   counted tests/prometheus/run "$programs"
 }
 
+define console any 'python3 chromium' 'the console in Chromium'
+step_console() {
+  local suite network=()
+  await_release
+  # Chromium cancels its requests whenever another suite adds a network interface.
+  if is_selected v3 || is_selected packages; then network=(unshare --net sh -c 'ip link set lo up && exec "$@"' -); fi
+  for suite in run v3 hosts; do counted "${network[@]}" env PROGRAMS="$programs" "tests/console/$suite"; done
+}
+
+# The steps from here on wait for jobs of low priority, so a new suite belongs above.
 define format any '' 'cargo fmt and clippy'
 step_format() {
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
@@ -228,15 +237,6 @@ step_dependencies() {
   fi
 }
 
-define console any 'python3 chromium' 'the console in Chromium'
-step_console() {
-  local suite network=()
-  await_release
-  # Chromium cancels its requests whenever another suite adds a network interface.
-  if is_selected v3 || is_selected packages; then network=(unshare --net sh -c 'ip link set lo up && exec "$@"' -); fi
-  for suite in run v3 hosts; do counted "${network[@]}" env PROGRAMS="$programs" "tests/console/$suite"; done
-}
-
 define v3 root 'git python3 python3-venv openssl iproute2 strace haproxy postgresql prometheus acl e2fsprogs inotify-tools faketime chromium libnss3-tools' \
   'the pytest suites: v3 with real clients and under faults, and fleets'
 step_v3() {
@@ -261,7 +261,10 @@ step_soak() {
 }
 
 define simulation any '' 'the simulated cluster, with CI_SEEDS seeds'
-step_simulation() { count_job simulation; }
+step_simulation() {
+  await_release
+  count_job simulation
+}
 
 define install any git 'cargo install'
 step_install() {

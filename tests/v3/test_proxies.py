@@ -420,3 +420,16 @@ def test_probes_after_etcd(programs, processes):
     assert curl("/livez?verbose").body == b"[+]serializable_read ok\nok\n"
     assert curl("/readyz?verbose").body == b"[+]data_corruption ok\n[+]serializable_read ok\n[+]linearizable_read ok\nok\n"
     assert [curl(f"/health?serializable=true{more}").status for more in ("", "&exclude=NOSPACE")] == [503, 200]
+
+
+def test_only_a_minimal_poll_lacks_the_body_and_the_date(start_cluster, processes):
+    [member] = start_cluster(size=1).members
+    curl = Curl(processes, member.url, "--http2-prior-knowledge", "-H", "X-Oxetcd-Quorum: current")
+
+    whole = curl("/v2/leader")
+    assert whole.body.startswith(b"http")
+
+    minimal = curl("/v2/leader", "-H", "X-Oxetcd-Minimal: 1")
+    assert (minimal.status, minimal.body) == (200, b"")
+    assert whole.headers.keys() - minimal.headers.keys() == {"content-length", "date"}
+    assert "x-oxetcd-quorum" in minimal.headers

@@ -1,4 +1,4 @@
-//! The task that rereads the keys holding hook definitions whenever they change. It polls only after a failed read,
+//! The task that rereads the keys holding hook definitions whenever they change. It polls frequently only after a failed read,
 //! and while a site has not been applied.
 
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use crate::agent::hook::reconcile::{PrefixWatch, Relisting};
 use crate::agent::hook::schema::opt_in::Origin;
 use crate::client::{Client, HookKeysError};
 use crate::fleet::hook_keys::HookKeys;
+use crate::fleet::rollout::to_idle_interval;
 use crate::fleet::site::layout;
 use crate::util::backoff::Backoff;
 
@@ -89,6 +90,10 @@ async fn run(client: Arc<Client>, origin: Origin, results: mpsc::Sender<Fetched>
             // Retry after the backoff delay or the next key change, whichever comes first.
             let _ = timeout(backoff.next_delay(), watch.changed()).await;
             client.reload_credentials();
+        } else if relisting == Relisting::Never {
+            // Fetch at an interval too, because a host gets no event for a directory that it may only partly read.
+            backoff.reset();
+            let _ = timeout(to_idle_interval(1), watch.changed()).await;
         } else {
             backoff.reset();
             watch.changed().await;

@@ -31,14 +31,18 @@ use crate::util::backoff::{Backoff, jitter};
 /// The backoff for restarting the watches after an error.
 const RETRIES: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(3));
 
-/// The rule for listing idle v2 keys again at an interval. Subscribers are notified at that interval
-/// under every rule.
+/// The time by which the check of [`Relisting::IfChanged`] precedes the end of its hook's long poll.
+/// Both make the hook repeat its rollout step, but that step restarts the poll, so it is sent once.
+const CHECK_LEAD: Duration = Duration::from_secs(5);
+
+/// The rule for listing idle v2 keys again at an interval.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Relisting {
     Always,
-    /// Only after an event or a loss of rights. This suits subscribers that ignore directories.
+    /// Only after an event or a loss of rights. This suits subscribers that ignore directories. They
+    /// are notified even without a listing, because the address of their host may have changed.
     IfChanged,
-    /// For a subscriber that reads the keys itself after each notification.
+    /// For a subscriber that reads the keys itself, also at an interval.
     Never,
 }
 
@@ -193,7 +197,7 @@ impl Follower {
     async fn follow(&mut self) -> Result<(), Box<KeyReadError>> {
         let start = |subject| Watch::from_now(&self.client, subject);
         let mut watches: Vec<Watch> = self.subjects.iter().map(start).collect();
-        let is_v2 = self.subjects[0].api == Api::V2;
+        let has_interval = self.subjects[0].api == Api::V2 && self.relisting != Relisting::Never;
         self.members = vec![None; watches.len()];
         self.interrupt(Phase::NeedsListing);
 
@@ -211,7 +215,7 @@ impl Follower {
                 // the new request may need newer keys than that snapshot will have.
                 Some(request) = self.queue.recv(), if is_live && !has_barrier => self.accept(request).await?,
                 () = sleep_until(self.probe_at), if has_barrier => self.probe().await?,
-                () = sleep_until(self.list_at), if is_live && is_v2 => self.refresh().await?,
+                () = sleep_until(self.list_at), if is_live && has_interval => self.refresh().await?,
             }
             self.pass_barrier();
         }
@@ -336,23 +340,25 @@ impl Follower {
 
     fn schedule_refresh(&mut self) {
         self.list_at = Instant::now() + to_idle_interval(self.feed_count.load(Ordering::Relaxed));
+        if self.relisting == Relisting::IfChanged {
+            self.list_at -= CHECK_LEAD;
+        }
     }
 
     /// Notifies the subscribers of idle keys, after a new listing if they need one.
     async fn refresh(&mut self) -> Result<(), Box<KeyReadError>> {
-        let valid_to = match self.relisting {
-            Relisting::Always => None,
+        let confirmed = match self.relisting {
             Relisting::IfChanged => Box::pin(self.confirm_listing()).await,
-            Relisting::Never => Some(self.listing_valid_to),
-        };
-        let Some(valid_to) = valid_to else {
-            return self.relist(0).await;
+            Relisting::Always | Relisting::Never => None,
         };
 
-        self.listing_valid_to = valid_to;
-        self.schedule_refresh();
-        self.state.send_modify(|state| state.version += 1);
-        Ok(())
+        if let Some(valid_to) = confirmed {
+            self.listing_valid_to = valid_to;
+            self.schedule_refresh();
+            self.state.send_modify(|state| state.version += 1);
+            return Ok(());
+        }
+        self.relist(0).await
     }
 
     /// Returns the members' index, if all keys are readable and have had no event since the last

@@ -112,6 +112,17 @@ def test_the_announcer_that_a_move_without_prune_leaves_is_named(group):
     wait_for(lambda: "(the announcer etcd-announce@shop)" in group.member.diagnose(), "doctor names the announcer", interval=0.5)
 
 
+def test_a_move_to_a_hook_of_the_same_name_prunes_without_a_failure(group):
+    [host] = group.hosts
+    group.change(group.to_hook(prune=True, templates=[group.to_template(), group.to_template(name="production.conf")]))
+    group.ctl("apply", group.write({"value": "1"}, others={"/hooks/staging": {"app": group.to_hook("B", prune=True)}}))
+
+    write_private(host.folder / "hooks.d/hooks-from", "prefixes: [/hooks/staging]\n")
+    host.wait_until_settled("B1")
+    assert list_files(host) == ["app.conf"]
+    assert "starting again" not in host.read_log()
+
+
 def test_a_restore_and_an_invalid_successor_retire_nothing_but_a_move_does(group):
     [host] = group.hosts
     other = to_pruning_hook(group, "other.conf")

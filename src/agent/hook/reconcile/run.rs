@@ -124,14 +124,13 @@ pub(in crate::agent::hook) async fn run(
     inherit_preparation(&plan, &file, &mut record).map_err(RunError::State)?;
     inherit_pending_command(&plan, &file, &mut record).map_err(RunError::State)?;
 
-    let registration = plan.at_once.map(|_| {
-        Registration::note(
-            &plan.state,
-            &plan.directory,
-            to_group(&plan.name, &plan.rollout_subject),
-        )
-    });
-    let registration = registration.transpose().map_err(RunError::State)?;
+    let registration = if plan.at_once.is_some() {
+        let group = to_group(&plan.name, &plan.rollout_subject);
+        let noting = Registration::note(&plan.state, &plan.directory, group);
+        Some(Box::pin(noting).await.map_err(RunError::State)?)
+    } else {
+        None
+    };
 
     let mut run = Run {
         schedule: Schedule::new(plan.wait),

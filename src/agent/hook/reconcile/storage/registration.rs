@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::record::RenderRecord;
 use crate::agent::hook::PrintLine;
@@ -30,6 +30,8 @@ const EXTENSION: &str = "rollout";
 
 /// The timeout of a rollout request, and also the delay before retrying the request.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Note {
@@ -52,10 +54,14 @@ impl Registration {
     ///
     /// `state` is the hook's state file, next to which the marker is written. `directory` contains
     /// the hook's definition.
-    pub(crate) fn note(state: &Path, directory: &Path, group: Group) -> Result<Self, StateError> {
+    pub(crate) async fn note(
+        state: &Path,
+        directory: &Path,
+        group: Group,
+    ) -> Result<Self, StateError> {
         let name = digest([group.label().as_bytes(), group.hook.as_bytes()]);
         let path = state.with_file_name(format!(".{name}.{EXTENSION}"));
-        let lock = Lock::take(&path)?;
+        let lock = wait_for_lock(&path).await?;
 
         let note = Note {
             format: FORMAT,
@@ -73,6 +79,19 @@ impl Registration {
             group: note.group,
             _lock: lock,
         })
+    }
+}
+
+/// Locks a marker file. [`leave_obsolete`] may hold that lock for one request, if a hook of the same
+/// name has just been removed.
+async fn wait_for_lock(path: &Path) -> Result<Lock, StateError> {
+    let deadline = Instant::now() + 2 * REQUEST_TIMEOUT;
+    loop {
+        match Lock::take(path) {
+            Err(StateError::InUse(_)) if Instant::now() < deadline => {}
+            taken => return taken,
+        }
+        sleep(LOCK_POLL_INTERVAL).await;
     }
 }
 

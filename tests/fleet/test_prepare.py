@@ -48,6 +48,20 @@ def test_an_undo_does_not_run_the_earlier_text_on_a_host_that_joined_later(progr
     assert [step for host, step, _ in group.read_steps() if host == "w2"] == ["fetch2", "start", "start"]
 
 
+def test_it_does_not_run_again_after_the_cluster_has_lost_its_keys(programs, processes):
+    group = HookGroup(programs, processes, "v2")
+    [host] = group.hosts
+    backup = processes.folder / "backup"
+    group.ctl("snapshot", "save", backup)
+    hook = group.to_hook(prepare=to_step("fetch"))
+    group.change(hook)
+
+    group.fleet.restore(backup)
+    group.ctl("apply", group.commit(hook, "2"))
+    host.wait_until_settled("A2")
+    assert list_fetches(group.read_steps()) == [("w1", "fetch", "")]
+
+
 def test_the_canary_prepares_alone_and_repeats_it_after_a_crash_and_a_failure_restarts_nothing(programs, processes):
     pair = HookGroup(programs, processes, "v2", size=2)
     wide = {"at-once": 2}

@@ -14,6 +14,7 @@ use crate::keys_file::{IncludeError, Includes};
 use crate::util::user_file::{self, SIZE_MAX};
 use crate::yaml::node::Value;
 use crate::yaml::read::read_first;
+use crate::yaml::strict::read_strictly;
 
 const DIRECTORIES: [&str; 3] = ["group_vars", "host_vars", "services"];
 
@@ -46,8 +47,9 @@ pub(crate) fn find_site_file(path: &Path) -> Option<PathBuf> {
     let text = user_file::decode(bytes.clone())
         .unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
 
-    // Also search the lines, so that the right parser reports a syntax error.
-    let root = read_first(&text).ok().map(|(root, _)| root);
+    // Use the reader of both kinds of file. If it fails, search the lines, so that the right parser
+    // reports the syntax error.
+    let root = read_strictly(&text).ok().map(|(root, _)| root);
     let has = |name: &str| match &root {
         Some(root) => root.get(name).is_some(),
         None => text
@@ -55,8 +57,10 @@ pub(crate) fn find_site_file(path: &Path) -> Option<PathBuf> {
             .any(|line| line.split(':').next() == Some(name)),
     };
 
-    let is_keys_file = has("keys") || has("prefix") || has("prefixes");
-    let is_site = file.ends_with(SITE_FILE) || has("members") || has("groups");
+    let has_site_setting = has("members") || has("groups");
+    let may_merge_keys = has("<<") && !has_site_setting;
+    let is_keys_file = has("keys") || has("prefix") || has("prefixes") || may_merge_keys;
+    let is_site = file.ends_with(SITE_FILE) || has_site_setting;
     (is_site && !is_keys_file).then_some(file)
 }
 
@@ -340,6 +344,16 @@ mod tests {
         for (name, text, is_site) in [
             ("site.yaml", "prefix: /a\nkeys: {members: 1}\n", false),
             ("site.yaml", "keys: [\n", false),
+            (
+                "site.yaml",
+                r#"{"keys": {"/a": {"b": "\ud83d\ude00"}}}"#,
+                false,
+            ),
+            (
+                "site.yaml",
+                "x-all: &all {keys: {/a: {}}}\n<<: *all\n",
+                false,
+            ),
             ("site.yaml", "name: [\n", true),
             ("staging.yaml", "groups: [\n", true),
             ("other.yaml", "a: 1\n", false),

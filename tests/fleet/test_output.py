@@ -157,7 +157,11 @@ def test_the_hook_chooses_the_audience(fleet, reader, processes, setting, keys, 
     streams = {"root": member.as_root(), "reader": connect(member.port, reader)}
     assert [caller for caller, stream in streams.items() if SECRET in read_failures(stream, host)] == audience
 
-    # Leave no turn behind, because the next case uses the same host.
+    # Leave no turn behind, because the next case uses the same host. A failing hook asks for a turn at each
+    # retry, and one that is stopped during that request keeps the turn until it starts again.
+    member.ctl("set", f"{keys[0]}/value", "repaired")
+    host.wait_for("up to date", "repaired")
+    member.ctl("rollout", "wait", keys[0])
     host.process.terminate()
     host.process.wait(TIMEOUT)
     assert json.loads(request(fleet.members[1].as_root(), "GET", "/v2/self")[1])["turns"] == []

@@ -2,8 +2,7 @@
 #
 # shellcheck shell=bash
 
-# In CI, the case `site` runs these blocks with hand-written hooks.
-scenario_shop_upkeep() { # optional
+scenario_shop_upkeep() {
   local host backup
   shop_start_load
   shop_guide services-and-jobs/list

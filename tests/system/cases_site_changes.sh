@@ -57,7 +57,7 @@ site_remove_second_hook() {
   rm -f "$HOSTS_STATE"/h[45]/root/{etc/web.cert,var/lib/etcd-hooks/cert.*}
 }
 
-scenario_site_first_run() { # optional
+scenario_site_first_run() {
   site_remove_second_hook
   site_start_load
   site_add_second_hook
@@ -66,7 +66,7 @@ scenario_site_first_run() { # optional
   is 1 site_count_down
 }
 
-scenario_site_two_hooks() { # optional
+scenario_site_two_hooks() {
   local host new=new$RANDOM
   site_has_registrations 4 || site_add_second_hook
   site_greet "$new"
@@ -92,7 +92,7 @@ scenario_site_drain() {
 }
 
 # The last backend waits until the drained one is back, which changes first.
-scenario_site_drained_rollout() { # optional
+scenario_site_drained_rollout() {
   local new=new$RANDOM
   site_start_load
   host_run h1 etcdctl host drain h5 >/dev/null
@@ -180,7 +180,7 @@ scenario_site_bad_value() {
 }
 
 # Requests may fail here: the service dies while it is announced.
-scenario_site_late_death() { # optional
+scenario_site_late_death() {
   local before said
   before=$(site_page)
   site_start_load

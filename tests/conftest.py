@@ -29,6 +29,13 @@ def pytest_configure():
     os.environ["ETCDCTL_CONFIG"] = os.devnull
 
 
+def pytest_collection_modifyitems(config, items):
+    """Move the slow files to the front, and keep the order of the tests in each file."""
+    lines = (config.rootpath / "slow-files.txt").read_text().splitlines()
+    ranks = {config.rootpath / line: rank for rank, line in enumerate(lines) if not line.startswith("#")}
+    items.sort(key=lambda item: ranks.get(item.path, len(lines)))
+
+
 def pytest_unconfigure(config):
     """Print the line that .ci/run counts."""
     if hasattr(config, "workerinput"):

@@ -57,10 +57,10 @@ pub(crate) fn find_site_file(path: &Path) -> Option<PathBuf> {
             .any(|line| line.split(':').next() == Some(name)),
     };
 
-    let has_site_setting = has("members") || has("groups");
-    let may_merge_keys = has("<<") && !has_site_setting;
-    let is_keys_file = has("keys") || has("prefix") || has("prefixes") || may_merge_keys;
-    let is_site = file.ends_with(SITE_FILE) || has_site_setting;
+    // A keys file may be named site.yaml too, so the name counts only when the path is a directory.
+    let is_site_by_name = path.is_dir() && file.ends_with(SITE_FILE);
+    let is_site = is_site_by_name || has("members") || has("groups");
+    let is_keys_file = has("keys") || has("prefix") || has("prefixes");
     (is_site && !is_keys_file).then_some(file)
 }
 
@@ -354,7 +354,8 @@ mod tests {
                 "x-all: &all {keys: {/a: {}}}\n<<: *all\n",
                 false,
             ),
-            ("site.yaml", "name: [\n", true),
+            ("site.yaml", "", false),
+            ("site.yaml", "name: [\nmembers: {}\n", true),
             ("staging.yaml", "groups: [\n", true),
             ("other.yaml", "a: 1\n", false),
         ] {
@@ -362,6 +363,9 @@ mod tests {
             fs::write(&path, text)?;
             assert_eq!(find_site_file(&path).is_some(), is_site, "{text}");
         }
+
+        fs::write(root.path().join(SITE_FILE), "name: [\n")?;
+        assert!(find_site_file(root.path()).is_some());
         Ok(())
     }
 }

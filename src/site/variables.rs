@@ -147,7 +147,9 @@ pub(super) fn locate_computed(mappings: &[(&str, Node)]) -> BTreeMap<String, Vec
     for (file, mapping) in mappings {
         for (key, value) in mapping.pairs() {
             if let Some(name) = key.scalar()
-                && value.scalar().is_none_or(|text| text.contains(['{', '$']))
+                && value
+                    .scalar()
+                    .is_none_or(|text| text.contains(['{', '$']) || text.starts_with("ENC["))
             {
                 places
                     .entry(name.to_owned())

@@ -138,7 +138,7 @@ impl Origins {
             }
         }
 
-        if failure.step == "check" && found.iter().all(|error| error.file == self.file) {
+        if failure.step == "check" {
             found.extend(self.locate_missing_file(failure));
         }
         found

@@ -213,9 +213,9 @@ def test_a_mistake_in_staging_does_not_block_production(site, old, new):
 @pytest.mark.parametrize(
     ("file", "text"),
     [
-        ("services/db/service.yaml", "port: ["), ("services/db/service.yaml", "{port: [a], files: {a: 1}, b: 2}"),
+        ("services/db/service.yaml", "port: [1}"), ("services/db/service.yaml", "{port: [a], files: {a: 1}, b: 2}"),
         ("services/db/files/etc/a.j2", "{{ a"), ("services/db/files/a", "a"), ("services/db/templates/a", "a"),
-        ("services/db/vars.yml", "a=1"), ("group_vars/db/a.yml", "a: ["), ("host_vars/s1.yml", "version: 1.10"),
+        ("services/db/vars.yml", "a=1"), ("group_vars/db/a.yml", "a: [1}"), ("host_vars/s1.yml", "version: 1.10"),
     ],
 )
 def test_a_wrong_file_blocks_only_the_sites_that_use_it(site, file, text):

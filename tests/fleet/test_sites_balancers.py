@@ -168,3 +168,9 @@ def test_a_stopped_instance_is_shown_and_the_last_one_waits_for_it(programs, pro
     site.ctl("restart", "job")
     assert "job" in w1.list_units()
     assert w2.read("/srv/job") == "two"
+
+    # The chosen host waits for the stopped instance, which therefore must not wait for that host.
+    w2.run("systemctl", "stop", "job")
+    site.write("services/job/files/srv/job.j2", "three")
+    site.ctl("apply", ".", "--first", "w1")
+    assert "job" in w2.list_units()

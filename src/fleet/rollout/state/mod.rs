@@ -187,6 +187,14 @@ impl FleetState {
             .is_some_and(|(participant, instance)| participant.hook.affects(key, instance))
     }
 
+    /// Returns whether the instance `key` is stopped, and other hosts keep waiting for its return.
+    pub(crate) fn is_stopped_in_site(&self, host: &str, key: &str) -> bool {
+        let is_stopped = self
+            .instance(host, key)
+            .is_some_and(|instance| instance.health == Health::Stopped);
+        is_stopped && self.is_declared_by_site(host, key)
+    }
+
     /// Returns the service instances on `host` that the hook's command could disrupt.
     pub(crate) fn affected_instances<'a>(
         &'a self,

@@ -210,7 +210,9 @@ impl<'a> Safety<'a> {
             .state
             .instances_of(planned.host)
             .filter(|(key, instance)| {
-                let has_failed = instance.health == Health::Failed || is_broken(planned.host);
+                let has_failed = instance.health == Health::Failed
+                    || self.state.is_stopped_in_site(planned.host, key)
+                    || is_broken(planned.host);
                 has_failed && planned.affects(key, instance)
             })
             .filter_map(|(key, _)| ServicePattern::of(key, planned.host));

@@ -207,7 +207,10 @@ impl Attempt {
         {
             activation.lock = self.lock_commands().await?;
         }
-        activation.observer.note_units().await;
+        activation
+            .observer
+            .note_units(self.plan.hook.site_unit())
+            .await;
         // A rollback cannot repair an announcement that was already missing before the change.
         if !activation.terms.is_rollback {
             activation

@@ -21,6 +21,7 @@ use crate::client::report::read_own_report;
 use crate::client::{Client, Fault};
 use crate::fleet::report::{ANNOUNCED, CUT_OFF, Item, NOT_RUNNING, STOPPING, StopCause, UNKNOWN};
 use crate::fleet::rollout::state::FollowerName;
+use crate::fleet::site::layout::parse_instance_key;
 
 /// The pause between the linearizable reads that check whether the cluster is reachable.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -115,12 +116,21 @@ impl Observer {
     }
 
     /// Records the state of each systemd unit, as the baseline for detecting restarts and crashes.
-    pub(crate) async fn note_units(&mut self) {
+    ///
+    /// A site's instance runs as `site_unit`, although its announcer may still name an earlier unit.
+    pub(crate) async fn note_units(&mut self, site_unit: Option<&str>) {
         let announcers = self.read_announcers().await;
 
         for service in &self.services {
+            let before = match site_unit {
+                Some(unit) if parse_instance_key(&service.key).is_some() => {
+                    let state = UnitState::query(unit).await;
+                    state.map(|state| (unit.to_owned(), state))
+                }
+                Some(_) | None => query_unit(service, &announcers).await,
+            };
             let history = UnitHistory {
-                before: query_unit(service, &announcers).await,
+                before,
                 ..UnitHistory::default()
             };
             self.units.insert(service.name.clone(), history);

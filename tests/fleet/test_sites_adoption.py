@@ -39,7 +39,8 @@ def test_a_running_service_is_adopted_only_with_equal_files_and_outlasts_the_sit
     assert '/srv/web.conf: {owner: "root:root", mode: "0600"}' in site.ctl("plan", ".", "--strict", status=REFUSED)
 
     site.write_service("web", {}, restart="web", files={"/srv/web.conf": {"owner": "root:root", "mode": "0600"}})
-    assert "w1  unchanged" in site.ctl("apply", ".", "--strict")
+    assert "\n  restart web\n" in site.ctl("apply", ".", "--strict")
+    assert host.take_steps() == ["web restart"]
 
     site.write_groups({"web": {"hosts": ["w1"]}})
     shutil.rmtree(site.path / "services/web")

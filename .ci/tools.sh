@@ -66,5 +66,5 @@ start_crates() {
   for crate in keccak lzma-sys sha2 zlib-rs; do
     options+=(--config "profile.dev.package.$crate.opt-level=2")
   done
-  start_job tools cargo install --debug --locked --quiet --config profile.dev.debug-assertions=false "${options[@]}" "$@"
+  niceness=10 start_job tools cargo install --debug --locked --quiet --config profile.dev.debug-assertions=false "${options[@]}" "$@"
 }

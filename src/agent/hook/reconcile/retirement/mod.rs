@@ -183,6 +183,10 @@ impl Retirement {
         if !units.is_empty() {
             // If the hook is added again from here on, its command must start the service.
             self.attempt.record.is_command_pending = true;
+            // Mark the announcer as not started, because the command does not start a disabled unit.
+            if let Some(announcer) = &mut self.attempt.record.site.announcer {
+                announcer.digest.clear();
+            }
             self.attempt.save().await?;
             self.attempt.stop_units(units).await?;
         }

@@ -284,8 +284,18 @@ impl Survey<'_> {
             last.map(|change| change.since)
         };
 
+        // A site's instance that has died after its rollout has all values, so a wait would not end.
+        // The apply reports that instance from the view of the services.
+        let has_died_since = |result: &HookResult| {
+            let participant = self.state.participant(&result.host, &result.group);
+            result.group.to_site().is_some()
+                && result.stage == HookStage::Observing
+                && participant.is_some_and(|participant| participant.watch.is_none())
+        };
+
         let mut last_changes = BTreeMap::new();
         let mut lagging = hooks.to_vec();
+        lagging.retain(|result| !has_died_since(result));
         lagging.retain(|result| result.stage.is_pending() || result.stage.is_failure());
         lagging.retain(|result| {
             let hook = self.fleet.find(&result.group, &result.host);

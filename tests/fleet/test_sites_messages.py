@@ -13,7 +13,8 @@ def site(programs, processes):
     (site.hosts["w1"].root / "etc/systemd/system/web.service").write_text(UNIT)
 
     site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}})
-    site.write_service("web", {"/srv/web.conf": "one\n"}, restart="web")
+    # The hold puts a later fault into another second than the change, as in real use.
+    site.write_service("web", {"/srv/web.conf": "one\n"}, restart="web", **{"healthy-for": 1})
     (site.path / "services/web/files/etc/systemd/system/web.service").unlink()
     site.apply()
     return site

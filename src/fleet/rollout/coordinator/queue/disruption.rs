@@ -256,9 +256,10 @@ pub(super) fn list_waiters(state: &FleetState) -> Vec<Waiter<'_>> {
     waiters
 }
 
-/// Returns whether `host` should take its turn before healthy hosts. It should in two cases:
+/// Returns whether `host` should take its turn before healthy hosts. It should in these cases:
 ///
 /// - The services that the hook affects on `host` are down.
+/// - The hook names a site's service that is stopped on `host`.
 /// - One of those services has failed since `host` applied this rollout's change.
 pub(super) fn needs_repair(state: &FleetState, host: &str, participant: &Participant) -> bool {
     let has_lost_service = matches!(
@@ -266,7 +267,10 @@ pub(super) fn needs_repair(state: &FleetState, host: &str, participant: &Partici
         Some(Watch::Lost { .. } | Watch::Down { .. })
     );
     let is_down = state.availability(host, &participant.hook) == Availability::Down;
-    Rule::DownHostsFirst.applies() && (is_down || has_lost_service)
+    let is_stopped = state
+        .affected_instances(host, &participant.hook)
+        .any(|(key, _)| participant.hook.services.is_some() && state.is_stopped_in_site(host, key));
+    Rule::DownHostsFirst.applies() && (is_down || is_stopped || has_lost_service)
 }
 
 fn find_hook_disruption<'a>(

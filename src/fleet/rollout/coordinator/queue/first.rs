@@ -11,11 +11,7 @@ pub(super) fn check(state: &FleetState, waiter: &Waiter<'_>) -> Option<Blocker> 
     let wanted = participant.wanted()?;
 
     // Let a host go that is out of service, because the chosen host may be waiting for its return.
-    let is_stopped = state
-        .affected_instances(waiter.planned.host, &participant.hook)
-        .any(|(key, _)| state.is_stopped_in_site(waiter.planned.host, key));
     let is_out = waiter.rank == Rank::Down
-        || is_stopped
         || participant.has_turn()
         || participant.is_broken()
         || participant.priority == Priority::CatchingUp;

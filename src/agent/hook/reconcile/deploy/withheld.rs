@@ -49,7 +49,7 @@ impl Attempt {
             // The change is unfinished, so keep clients away until the files are verified.
             let selection = Selection {
                 keys: Vec::new(),
-                names: self.plan.named_services().to_vec(),
+                names: self.plan.list_affected_services().unwrap_or_default(),
             };
             if let Err(error) = self.withhold(selection) {
                 self.log(&format!("warning: cannot withhold the services: {error}"));

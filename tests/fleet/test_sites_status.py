@@ -7,6 +7,7 @@ With PICTURES, a folder, each screen is saved there.
 import contextlib
 import json
 import os
+import re
 import shlex
 from pathlib import Path
 
@@ -154,7 +155,18 @@ def test_a_halt(site, page):
     assert (status, json.loads(body)) == (200, {"services": [], "findings": []})
 
     assert ERROR in follow(site, commands, "host show")
-    follow(site, commands[:1], "undo")
+    assert commands[0] in site.ctl("rollout", "status")
+    undo = re.search(r"change (\d+): .*undo of", follow(site, commands[:1], "undo"))[1]
+
+    # If an undo fails, no screen advises another.
+    printed = site.ctl("undo", undo, "--wait", status=FAILED)
+    for screen in printed, site.ctl("rollout", "status"), wait_for_status(site, "shop halted 2/2"):
+        assert "rollout resume" in screen and "etcdctl undo" not in screen
+    page.evaluate("location.hash = 'rollouts'")
+    page.wait_text("#hosts-table .halt", "rollout resume", TIMEOUT)
+    assert "etcdctl undo" not in page.text("#hosts-table .halt")
+    page.evaluate("location.hash = 'services'")
+    write_by_hand(site, "first")
 
 
 def test_a_dead_backend(site, page):

@@ -207,7 +207,9 @@ def test_a_retirement_fails_while_the_check_of_a_remaining_unit_needs_the_files(
 
     if remedy == "stop":
         w1.run("systemctl", "stop", "web")
-        wait_for(lambda: not w1.has_passed("web"), "a retry finishes the retirement")
+        # The site's last hook ends while an apply waits for it.
+        wait_for(lambda: "hosts" in site.read_json("apply", ".", statuses=(0, FAILED)), "a retry finishes the retirement")
+        assert not w1.has_passed("web")
     else:
         site.place(web=["w1"])
         write_without_unit(site, {}, check="true")

@@ -18,6 +18,9 @@ use crate::fleet::services::view::{ServiceHost, ServiceView};
 /// The time that an instance gets to return, as after a boot or in a rebuilt cluster.
 const GRACE: Duration = Duration::from_secs(30);
 
+/// The time that an unconfirmed instance gets to turn out healthy or down. It covers two checks.
+const DOUBT_GRACE: Duration = Duration::from_secs(10);
+
 /// The time that a host's report may lag behind its turn. It applies even if `--timeout` is over.
 const REPORT_DELAY: Duration = Duration::from_secs(2);
 
@@ -57,7 +60,7 @@ pub(super) async fn check_instances(
     ))
 }
 
-/// Returns the first view in which no instance is down, or else the view after `grace`.
+/// Returns the first view in which no instance is down or unconfirmed, or else the view when the time is over.
 async fn wait_for_instances(
     session: &Session,
     site: &str,
@@ -75,11 +78,13 @@ async fn wait_for_instances(
         })?;
         let down = list_down(&view);
         let remaining = deadline.remaining();
-        if down.is_empty() || remaining.is_zero() {
+        let elapsed = grace.saturating_sub(remaining);
+        let is_in_doubt = elapsed < DOUBT_GRACE && has_unconfirmed(&view);
+        if (down.is_empty() && !is_in_doubt) || remaining.is_zero() {
             return Ok(view);
         }
 
-        if !has_printed && remaining + REPORT_DELAY < grace {
+        if !has_printed && !down.is_empty() && elapsed > REPORT_DELAY {
             let line = format!(
                 "{}; waiting up to {} s",
                 describe_down(&down),
@@ -105,6 +110,11 @@ fn list_down(view: &ServiceView) -> Vec<(&str, &str)> {
     down
 }
 
+fn has_unconfirmed(view: &ServiceView) -> bool {
+    let mut hosts = view.services.iter().flat_map(|service| &service.hosts);
+    hosts.any(|host| host.state == ServiceHost::UNCONFIRMED)
+}
+
 fn describe_down(down: &[(&str, &str)]) -> String {
     let parts = down
         .iter()
@@ -117,8 +127,7 @@ fn list_warnings(view: &ServiceView) -> Vec<String> {
     let mut faults = BTreeMap::<_, Vec<&str>>::new();
     for service in &view.services {
         for ServiceHost { name, state, level } in &service.hosts {
-            let has_other_problem = *level == Level::Problem && state != ServiceHost::DOWN;
-            if has_other_problem || state == ServiceHost::DRAINED {
+            if *level != Level::Ok && state != ServiceHost::DOWN {
                 faults.entry((name, state)).or_default().push(&service.name);
             }
         }
@@ -128,4 +137,37 @@ fn list_warnings(view: &ServiceView) -> Vec<String> {
         format!("not confirmed on {host} ({state}): {}", services.join(", "))
     });
     warnings.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_host_in_doubt_gets_a_warning() {
+        let hosts = [
+            ("h1", "healthy", Level::Ok),
+            ("h2", "down", Level::Problem),
+            ("h3", "silent", Level::Problem),
+            ("h4", "rebooting", Level::Warning),
+            ("h5", "unconfirmed", Level::Warning),
+        ];
+        let hosts = hosts.map(|(name, state, level)| serde_json::json!({"name": name, "state": state, "level": level}));
+        let view = serde_json::json!({
+            "services": [{"name": "shop", "state": "degraded", "level": "problem", "healthy": 1, "expected": 5, "hosts": hosts}],
+            "findings": [],
+        });
+        let view: ServiceView = serde_json::from_value(view).expect("a view");
+
+        assert!(has_unconfirmed(&view));
+        assert_eq!(list_down(&view), [("shop", "h2")]);
+        assert_eq!(
+            list_warnings(&view),
+            [
+                "not confirmed on h3 (silent): shop",
+                "not confirmed on h4 (rebooting): shop",
+                "not confirmed on h5 (unconfirmed): shop",
+            ]
+        );
+    }
 }

@@ -64,7 +64,7 @@ pub(crate) struct Advice {
 impl ServiceHost {
     /// The state of a reporting host whose instance is stopped or unhealthy outside a turn.
     pub(crate) const DOWN: &str = "down";
-    pub(crate) const DRAINED: &str = "drained";
+    pub(crate) const UNCONFIRMED: &str = "unconfirmed";
 }
 
 impl Version {

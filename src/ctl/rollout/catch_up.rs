@@ -30,12 +30,6 @@ impl LaggingHooks {
             let mut hooks = progress.list_lagging().to_vec();
             hooks.retain(|hook| is_unfinished(hook.stage) && self.0.contains(&to_id(hook)));
 
-            // A hook stays in this stage for as long as its instance is down. It has its files, and
-            // the apply of a site checks the instances afterwards.
-            if awaited.is_site {
-                hooks.retain(|hook| hook.stage != HookStage::Observing);
-            }
-
             // A hook has caught up if the member lists it as finished, or knows that it is gone.
             let mut remaining = BTreeSet::from_iter(hooks.iter().map(to_id));
             if progress.lacks_reports {

@@ -43,7 +43,7 @@ def test_the_site_yaml_of_another_program_blocks_no_command(programs, tmp_path):
 
 def test_a_command_before_the_login_names_the_missing_certificate(programs, tmp_path):
     checkout = SiteDirectory(programs, tmp_path)
-    checkout.ctl("init", ".")
+    checkout.write("site.yaml", {"name": "production", "members": {"h1": "127.0.0.2"}, "groups": {}})
     offline = ["unshare", "--net"]
 
     for command in ["status"], ["rollout", "pause", "shop"]:

@@ -42,7 +42,10 @@ pub(in crate::ctl) fn select_cluster(
     };
 
     // Ignore a site.yaml that merely lies around, such as an Ansible playbook.
-    let is_site = || file.with_file_name("services").is_dir() && !is_for_other_program(&file);
+    let is_site = || {
+        let has_services = file.with_file_name("services").is_dir();
+        (has_services || read_name_and_members(&file).is_ok()) && !is_for_other_program(&file)
+    };
     let is_required = is_explicit || (SITE_VERBS.contains(&verb) && is_site());
     let connected = read_name_and_members(&file)
         .map_err(Exit::from)

@@ -21,7 +21,9 @@ use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::rendering::copies::list_wanted;
 use crate::agent::hook::reconcile::storage::backup::{clear_directories, locate_removed};
 use crate::agent::hook::reconcile::storage::good::FileSet;
-use crate::agent::hook::reconcile::storage::owned::{OwnedPaths, Removals, list_left};
+use crate::agent::hook::reconcile::storage::owned::{
+    OwnedPaths, Removals, list_left, list_present,
+};
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
 use crate::agent::hook::reconcile::storage::unchecked::{
     UncheckedFiles, install_all, restore_old_files,
@@ -604,6 +606,20 @@ fn a_moved_file_belongs_to_its_new_hook() {
     assert_eq!(host.apply(&[]), to_paths(&["a"]));
     host.hook = "other";
     assert_eq!(host.apply(&[]), Paths::new());
+}
+
+#[test]
+fn a_file_that_moves_back_without_prune_is_no_leftover() {
+    let mut host = Host::new(&[]);
+    host.prunes = false;
+    host.apply(&["a"]);
+    let returning = host.plan(&to_paths(&["a"]));
+    host.hook = "other";
+    host.apply(&["a", "b"]);
+
+    clear_directories(&returning, &RenderRecord::peek(&returning.state));
+    let left = list_present(&host.plan(&Paths::new()).state);
+    assert_eq!(left, [host.etc("b")]);
 }
 
 #[test]

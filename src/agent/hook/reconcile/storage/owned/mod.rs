@@ -314,6 +314,7 @@ impl OwnedPaths {
         self.release_superseded(plan);
         self.forget_reverted(record);
         if !plan.prunes() {
+            self.take_back(plan);
             return;
         }
 
@@ -322,6 +323,21 @@ impl OwnedPaths {
         for (dest, path) in &mut self.paths {
             if path.state == PathState::Named && plan.find_item(dest).is_some() {
                 path.named_at_ms = path.named_at_ms.max(now_ms);
+            }
+        }
+    }
+
+    /// Becomes the latest owner of the named paths that another hook has had meanwhile. Otherwise
+    /// they would count as that hook's leftovers.
+    fn take_back(&mut self, plan: &StatePlan) {
+        let neighbors = Neighbors::read(&plan.state);
+        for (dest, path) in &mut self.paths {
+            if let Some(other) = neighbors.find(&path.resolved)
+                && path.state == PathState::Named
+                && plan.find_item(dest).is_some()
+                && find_declaring_hook(&plan.state, &path.resolved).is_none()
+            {
+                path.named_at_ms = path.named_at_ms.max(other.named_at_ms.saturating_add(1));
             }
         }
     }

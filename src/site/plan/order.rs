@@ -24,6 +24,16 @@ struct PortWait<'a> {
     leaving: &'a str,
 }
 
+/// A service that stays on a host and changes its port.
+struct PortEdit<'a> {
+    host: &'a str,
+    service: &'a str,
+    old_port: u16,
+    new_port: u16,
+    old_unit: Option<&'a str>,
+    new_unit: Option<&'a str>,
+}
+
 impl<'a> Transition<'a> {
     /// Lists the balancers whose instances come or go, each with its hosts.
     pub(super) fn list_follows(&self) -> Vec<(String, Vec<String>)> {
@@ -142,6 +152,36 @@ impl<'a> Transition<'a> {
         Some(Fault::new(&key, &message))
     }
 
+    /// Finds services that exchange their ports on one host. They restart one at a time, so the
+    /// first would find its new port in use.
+    pub(super) fn find_port_swap(&self) -> Option<Fault> {
+        let mut edits = self.list_port_edits();
+        loop {
+            let count = edits.len();
+            let mut holders = BTreeMap::new();
+            for edit in &edits {
+                holders.insert((edit.host, edit.old_port), edit.old_unit);
+            }
+
+            edits.retain(|edit| {
+                let holder = holders.get(&(edit.host, edit.new_port));
+                holder.is_some_and(|unit| *unit != edit.new_unit)
+            });
+            if edits.len() == count {
+                break;
+            }
+        }
+
+        let edit = edits.first()?;
+        let message = format!(
+            "{} needs port {} on {}, but the service with that port needs a port in use too; \
+             first apply a free port for one of them",
+            edit.service, edit.new_port, edit.host
+        );
+        let key = layout::hook_key(&self.input.compiled.header.name, edit.service);
+        Some(Fault::new(&key, &message))
+    }
+
     /// Finds a service that replaces another on its port and in a balancer. The old service would
     /// wait for the balancer, the balancer for the new service, and the new service for the port.
     pub(super) fn find_blocked_switch(&self) -> Option<Fault> {
@@ -232,6 +272,31 @@ impl<'a> Transition<'a> {
             .flat_map(|change| &change.hosts)
             .map(String::as_str)
             .collect()
+    }
+
+    fn list_port_edits(&self) -> Vec<PortEdit<'a>> {
+        let mut edits = Vec::new();
+        for (name, service) in &self.new.services {
+            for (host, target) in &service.hosts {
+                if let Some(old) = self.old.services.get(name)
+                    && let Some(old_target) = old.hosts.get(host)
+                    && let Some(before) = old.find_settings(old_target)
+                    && let Some(after) = service.find_settings(target)
+                    && let Some((old_port, new_port)) = before.port.zip(after.port)
+                    && old_port != new_port
+                {
+                    edits.push(PortEdit {
+                        host,
+                        service: name,
+                        old_port,
+                        new_port,
+                        old_unit: before.unit.as_deref(),
+                        new_unit: after.unit.as_deref(),
+                    });
+                }
+            }
+        }
+        edits
     }
 
     /// Lists the waits of the services that hosts add, or of those that they change.

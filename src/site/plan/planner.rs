@@ -71,6 +71,7 @@ pub(crate) fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diag
     findings.extend(
         transition
             .find_deadlock()
+            .or_else(|| transition.find_port_swap())
             .or_else(|| transition.find_blocked_switch())
             .or_else(|| transition.find_blocked_takeover())
             .map(|fault| fault.locate(compiled)),

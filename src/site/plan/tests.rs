@@ -277,6 +277,15 @@ fn an_edited_port_waits_for_the_service_that_leaves_it() {
         fleet.plan().waits,
         ["edge on w3 waits until shop has released port 80"]
     );
+
+    // If both services stay, one of them must move to a free port.
+    fleet.edit_site("w1, w2", "w1, w2, w3");
+    fleet.write(SHOP, "restart: shop\nport: 81\nsecrets: [password]\n");
+    let error = fleet.find_error();
+    assert!(error.contains("edge needs port 80 on w3"), "{error}");
+
+    fleet.write(SHOP, "restart: shop\nport: 82\nsecrets: [password]\n");
+    fleet.try_plan().expect("the ports form no cycle");
 }
 
 #[test]

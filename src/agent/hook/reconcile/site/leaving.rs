@@ -20,6 +20,9 @@ use crate::client::Client;
 
 /// Follows with the last good inputs until `stage` rises, or another hook takes one of the files.
 /// Returns at once if the hook is no working balancer. Holds the lock of the state file meanwhile.
+///
+/// A balancer that cannot follow stays a follower, and so blocks withdrawals until its retirement
+/// begins. It may still send requests to every backend in its files.
 pub(in crate::agent::hook) async fn follow_while_leaving(
     plan: StatePlan,
     client: Arc<Client>,

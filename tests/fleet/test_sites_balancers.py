@@ -129,6 +129,14 @@ def test_a_renamed_service_keeps_running_and_a_renamed_unit_loses_no_request(pro
     assert [command["kind"] for command in change["commands"]] == ["stop", "check", "restart"]
     assert set(w1.list_units()) == set(w2.list_units()) == {"store", "etcd-announce@production.store"}
 
+    # This unit runs but is unhealthy, so the rollback must free its port.
+    (units / "store.service").rename(units / "bad.service")
+    settings = '"restart": "bad", "health": "test -e /srv/missing", "health-timeout": 4'
+    site.replace("services/store/service.yaml", '"restart": "store"', settings)
+    assert "was undone" in site.ctl("apply", ".", "--first", "w1", status=FAILED)
+    assert "bad" not in w1.list_units()
+    wait_for(lambda: site.list_pages("w3") == {"one w1", "one w2"}, "both instances get requests")
+
 
 def test_a_restart_waits_for_the_first_turn_of_a_renamed_balancer(programs, processes):
     site, w1, w2, w3 = start_shop(programs, processes)

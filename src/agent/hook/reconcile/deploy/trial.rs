@@ -6,6 +6,7 @@ use super::apply::{ApplyError, Attempt, Change, TrialRecovery, in_thread};
 use super::stage::save_old_files;
 use crate::agent::hook::environment::hook_variables;
 use crate::agent::hook::reconcile::output::{Content, Rendered, open_file, to_digests};
+use crate::agent::hook::reconcile::owned_units::{ANNOUNCER, list_owned_units};
 use crate::agent::hook::reconcile::rendering::prepare::Prepared;
 use crate::agent::hook::reconcile::site::balancer::Installed;
 use crate::agent::hook::reconcile::storage::drift::is_left_alone;
@@ -267,6 +268,33 @@ impl Attempt {
             Ok(!good.is_empty() && !good.is_within(&FileSet::capture(&plan)?))
         });
         comparing.await.unwrap_or(true)
+    }
+
+    /// Stops the units whose files a rollback is about to remove. They would keep running, possibly
+    /// on the port of a restored unit.
+    pub(crate) async fn stop_added_units(&self) -> Result<(), ApplyError> {
+        // Without `prune`, a hook leaves its units to its own command.
+        if !self.plan.prunes() {
+            return Ok(());
+        }
+
+        // Ignore an error, because `restore` reads the same files and reports it.
+        let good = self.load_good_files().await.unwrap_or_default();
+        let added = good.without_taken(&self.plan).list_added(&self.plan);
+
+        // Keep the announcers, because the turn may wait for them. It stops a site's announcer itself.
+        let mut units = list_owned_units(&added);
+        units.retain(|unit| !unit.starts_with(ANNOUNCER));
+
+        for unit in units {
+            match self.stop_units(&[unit]).await {
+                Ok(()) => {}
+                Err(error) if error.is_shutdown() => return Err(error),
+                // A unit that cannot be stopped must not prevent the rollback.
+                Err(error) => self.log(&format!("warning: {error}")),
+            }
+        }
+        Ok(())
     }
 
     /// Restores the last good files, without running the hook's command.

@@ -248,6 +248,25 @@ impl FileSet {
         self
     }
 
+    /// Lists the paths that the hook has created since this set was recorded. Skips a file that has
+    /// only moved to another directory.
+    pub(crate) fn list_added(&self, plan: &StatePlan) -> Vec<PathBuf> {
+        let owned = OwnedPaths::peek(&plan.state);
+        let mut added: Vec<&PathBuf> = Vec::new();
+        let mut earlier_names = BTreeSet::new();
+
+        for (dest, entry) in &self.files {
+            if *entry != Entry::Absent {
+                earlier_names.insert(dest.file_name());
+            } else if owned.has_created(dest) {
+                added.push(dest);
+            }
+        }
+
+        added.retain(|&dest| !earlier_names.contains(&dest.file_name()));
+        added.into_iter().cloned().collect()
+    }
+
     /// Returns the digest of each path in this set.
     pub(crate) fn to_digests(&self) -> BTreeMap<PathBuf, String> {
         let files = self.files.iter();

@@ -119,7 +119,10 @@ impl Guard {
                     .choose_rollback_files(trial.terms.prefers_proven)
                     .await
             }
-            Step::Restore => attempt.restore().await?,
+            Step::Restore => {
+                Box::pin(attempt.stop_added_units()).await?;
+                attempt.restore().await?;
+            }
             Step::CommitRollback => attempt.commit_rollback().await,
         }
         Ok(())

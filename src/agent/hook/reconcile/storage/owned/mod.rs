@@ -203,6 +203,12 @@ impl OwnedPaths {
             .collect()
     }
 
+    /// Returns whether `dest` exists, and the hook has created it.
+    pub(crate) fn has_created(&self, dest: &Path) -> bool {
+        let path = self.paths.get(dest);
+        path.is_some_and(|path| path.created.is_some() && path.is_at(dest))
+    }
+
     /// Returns whether the hook itself turns `dest` from a directory into another kind, or back.
     pub(crate) fn changes_kind(&self, dest: &Path) -> bool {
         self.paths.get(dest).is_some_and(|path| path.changes_kind)

@@ -4,11 +4,10 @@
 //! member send a separate acknowledgment, which together adds a quarter to the traffic of a renewal.
 
 use std::io::{self, IoSlice};
-use std::pin::{Pin, pin};
+use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::task::yield_now;
 
 /// A stream that lets the other ready tasks run before its first write after a flush. It buffers nothing.
 pub(super) struct Coalescing<S> {
@@ -24,14 +23,14 @@ impl<S> Coalescing<S> {
         }
     }
 
-    fn poll_yield(&mut self, context: &mut Context<'_>) -> Poll<()> {
+    fn poll_yield(&mut self, context: &Context<'_>) -> Poll<()> {
         if self.has_yielded {
             return Poll::Ready(());
         }
 
         self.has_yielded = true;
-        // Let tokio defer the wakeup. After an immediate one, another thread often resumes this task too early.
-        pin!(yield_now()).poll(context)
+        context.waker().wake_by_ref();
+        Poll::Pending
     }
 }
 

@@ -218,6 +218,9 @@ impl Survey<'_> {
                     if is_announced {
                         own.instances
                             .insert(format!("{}/{host}", prefix.trim_start_matches('/')));
+                    } else {
+                        // The cluster may remember an instance, as from a version that had a unit.
+                        own.instances.clear();
                     }
                 }
             }

@@ -12,8 +12,10 @@ HOSTS = ["w1", "w2"]
 FAILS_ON_W2 = "test {{ inventory_hostname }} != w2"
 OLD_ANNOUNCER = "/etc/etcd/announce.d/web.conf"
 
-# After the third start of the unit, only the third probe passes.
-SLOW_HEALTH = "test $(wc -l </run/loaded) -lt 3 || { echo >>/run/probes; test $(wc -l </run/probes) -ge 3; }"
+# This passes until an undo has restored the file. It cannot count the third start, which a probe may precede.
+UNTIL_RESTORED = "test $(wc -l </run/loaded) -lt 2 || grep -q git /srv/web.conf"
+# After the undo, only the third probe passes.
+SLOW_HEALTH = UNTIL_RESTORED + " || { echo >>/run/probes; test $(wc -l </run/probes) -ge 3; }"
 
 
 @pytest.fixture
@@ -155,7 +157,7 @@ def test_an_undo_restarts_an_adopted_unit_on_one_host_at_a_time(site):
 
 def test_an_undo_stops_at_a_unit_that_stays_unhealthy(site):
     w1, w2 = site.hosts.values()
-    printed = undo_an_adoption(site, "test $(wc -l </run/loaded) -lt 3")
+    printed = undo_an_adoption(site, UNTIL_RESTORED)
     assert "is unhealthy with its restored files" in printed
     wait_for(lambda: "has failed to leave w1" in site.ctl("host", "show", "w2"), "w2 waits for w1", interval=0.5)
     assert w2.read("/run/loaded") == "by hand\nfrom git\n"
@@ -176,7 +178,7 @@ def test_an_undo_starts_a_unit_that_the_change_has_taken_down(site, cause):
 
     assert "was undone" in site.ctl("apply", ".", status=FAILED)
     assert set(w1.list_units()) == {"web"}
-    assert w1.read("/run/loaded") == "up\nup\n"
+    wait_for(lambda: w1.read("/run/loaded") == "up\nup\n", "the started unit runs its first command")
 
 
 def test_a_new_service_without_files_starts_only_a_stopped_unit(site):

@@ -57,6 +57,10 @@ BREAKS = {
 }
 
 COMPATIBLE = {
+    'conversion_from_private_type': (
+        'pub struct A;',
+        'pub struct A; pub(crate) struct B; impl From<Vec<B>> for A { fn from(_: Vec<B>) -> A { A } }',
+    ),
     'moved_to_private_module': (
         'pub struct S; impl S { pub fn new() -> Self { S } } pub fn f(_: S) {}',
         '''mod compat { pub struct S; pub fn f(_: S) {} } pub use compat::{S, f};

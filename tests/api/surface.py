@@ -296,6 +296,9 @@ class Surface:
     def name(self, key):
         if key in self.names and key in self.items and self.items[key]['crate_id'] == 0:
             return self.names[key]
+        # Rustdoc omits a type that is `pub(crate)`, but keeps an impl such as `From<Vec<ThatType>>`.
+        if key not in self.definitions:
+            return '(private)'
         definition = self.definitions[key]
         if definition['crate_id'] == 0:
             self.unnamed.add(key)

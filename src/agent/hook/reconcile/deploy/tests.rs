@@ -618,7 +618,7 @@ fn a_file_that_moves_back_without_prune_is_no_leftover() {
     host.apply(&["a", "b"]);
 
     clear_directories(&returning, &RenderRecord::peek(&returning.state));
-    let left = list_present(&host.plan(&Paths::new()).state);
+    let left = list_present(&host.plan(&to_paths(&["a", "b"])).state);
     assert_eq!(left, [host.etc("b")]);
 }
 

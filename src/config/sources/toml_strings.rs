@@ -17,6 +17,10 @@ impl StringTracker {
     }
 
     pub(super) fn read_line(&mut self, line: &str) {
+        if !line.contains('"') && !line.contains('\'') {
+            return;
+        }
+
         let mut rest = line.as_bytes();
         while let Some(&first) = rest.first() {
             let length = match self.open {

@@ -9,6 +9,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from pathlib import Path
 
 import pytest
 from fixture.fleet import NO_ELECTIONS
@@ -109,6 +110,23 @@ class MemberBehindWorker:
         worker = Worker(member.cluster, member, NO_ELECTIONS)
         self.gateway = worker.gateway
         self.request = worker.request
+        self.worker = worker
+
+    def wait_until_forwarded(self):
+        """Wait until all threads of the worker sleep, so that it has passed on what its clients have sent."""
+        threads = Path(f"/proc/{self.worker.process.pid}/task")
+
+        def read_states():
+            return [path.read_text() for path in threads.glob("*/status")]
+
+        def is_idle():
+            # Read twice, because a thread may wake one that was read earlier. The files count context switches.
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                states = read_states()
+                return all("State:\tS" in state for state in states) and states == read_states()
+            return False
+
+        wait_for(is_idle, "the worker is idle")
 
 
 @pytest.fixture
@@ -202,7 +220,7 @@ def test_an_abandoned_call_keeps_the_key_of_another_call(kind, start):
 
 @each_kind
 @each_route
-def test_abandoned_calls_leave_no_key(kind, start):
+def test_abandoned_calls_leave_no_key(kind, start, route):
     leader, follower, other = start()
     for number, (members, is_held) in enumerate(itertools.product(([0], [0, 0], [0, 1], [0, 1, 0]), (False, True))):
         queue = Queue(kind, f"queue{number}")
@@ -211,6 +229,11 @@ def test_abandoned_calls_leave_no_key(kind, start):
         with paused(follower, other):
             for member in members:
                 give_up(queue.open((follower, other)[member], RETRIER))
+
+            # A member grants a free lock unless the cancellation has reached it.
+            if route == "worker":
+                follower.wait_until_forwarded()
+                other.wait_until_forwarded()
         settle(follower, kind)
         settle(other, kind)
         queue.wait_for(leader, [HOLDER] if is_held else [])

@@ -41,21 +41,22 @@ pub(in crate::ctl) fn select_cluster(
         return Ok(global);
     };
 
+    let header = read_name_and_members(&file);
+    let has_header = header.is_ok();
+
     // Ignore a site.yaml that merely lies around, such as an Ansible playbook.
     let is_site = || {
         let has_services = file.with_file_name("services").is_dir();
-        (has_services || read_name_and_members(&file).is_ok()) && !is_for_other_program(&file)
+        (has_services || has_header) && !is_for_other_program(&file)
     };
     let is_required = is_explicit || (SITE_VERBS.contains(&verb) && is_site());
-    let connected = read_name_and_members(&file)
-        .map_err(Exit::from)
-        .and_then(|header| {
-            let options = connect_options(&global, &header)?;
-            Ok(GlobalOptions {
-                site: Some(header.name),
-                ..options
-            })
-        });
+    let connected = header.map_err(Exit::from).and_then(|header| {
+        let options = connect_options(&global, &header)?;
+        Ok(GlobalOptions {
+            site: Some(header.name),
+            ..options
+        })
+    });
     match connected {
         // Other commands must keep working for root on a member, who needs no certificate.
         Err(exit) if !is_required => {

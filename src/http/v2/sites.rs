@@ -63,32 +63,34 @@ async fn respond(
     request: &Request<Incoming>,
 ) -> Result<Bytes, HistoryFailure> {
     let service = &api.service;
+    let reports = &api.administration.reports;
+    let query = request.uri().query().unwrap_or_default();
+
     match route {
         SiteRoute::Status(site) => {
-            let reports = api.administration.reports.clone();
-            encode(
-                service
-                    .read_site_status(caller, reports, site.to_owned())
-                    .await?,
-            )
-            .await
+            let status = service
+                .read_site_status(caller, reports.clone(), site.to_owned())
+                .await?;
+            encode(status).await
         }
+
         SiteRoute::Keys(site) => {
             check_keyspace(api.hides_v2_keys(&caller, request).then_some(Api::V2))?;
             encode(service.read_site_keys(caller, site.to_owned()).await?).await
         }
+
         SiteRoute::Services => {
-            let site = find_parameter(request.uri().query().unwrap_or_default(), "site");
-            let reports = api.administration.reports.clone();
+            let site = find_parameter(query, "site");
             let hides_v2 = api.hides_v2_keys(&caller, request);
             let view = service
-                .read_service_view(caller, reports, site, hides_v2)
+                .read_service_view(caller, reports.clone(), site, hides_v2)
                 .await?;
             encode(view).await
         }
+
         SiteRoute::RefusedDiff => {
-            api.administration.reports.gather().await;
-            let diff = find_refused_diff(api, request.uri().query().unwrap_or_default())?;
+            reports.gather().await;
+            let diff = find_refused_diff(api, query)?;
             encode(diff).await
         }
     }

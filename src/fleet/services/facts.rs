@@ -1,4 +1,4 @@
-//! What a member knows of one service, and the condition of each host that follows from it.
+//! The observed state of one service, from which a member derives each host's condition.
 
 use std::collections::BTreeMap;
 

@@ -64,7 +64,7 @@ pub(crate) struct Prepared {
     /// The result of checking the hook file and its templates for edits. Set only for a hook with
     /// `rollout`.
     pub(crate) sources: SourceCheck,
-    /// What a balancer needs to render these files with other instances.
+    /// The rendering inputs, with which a balancer renders these files again when its backends change.
     pub(crate) inputs: Option<Arc<BalancerInputs>>,
 }
 

@@ -1,4 +1,4 @@
-//! What the hook of a site does beyond an ordinary hook.
+//! The additional reconciliation steps of a site's hook.
 //!
 //! - `announcer` starts and stops the service's announcer, without restarting the service.
 //! - `overwrite` protects the files that no hook has written, and `replaceable` has the exceptions.

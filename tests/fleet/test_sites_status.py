@@ -166,7 +166,14 @@ def test_a_halt(site, page):
     page.wait_text("#hosts-table .halt", "rollout resume", TIMEOUT)
     assert "etcdctl undo" not in page.text("#hosts-table .halt")
     page.evaluate("location.hash = 'services'")
+
+    # An apply of the halted values lists neither host as applied.
+    site.write("services/shop/files/srv/shop", "bad")
+    printed = site.ctl("apply", ".", status=FAILED)
     write_by_hand(site, "first")
+    states = re.findall(r"^shop \(site production\): w[12]: (.*)", printed, re.MULTILINE)
+    assert states, printed
+    assert "applied" not in states, printed
 
 
 def test_a_dead_backend(site, page):

@@ -155,7 +155,10 @@ impl WaitReport {
         }
 
         for hook in list_unregistered(&self.overview, &self.targets.hooks) {
-            text += &HookLine::new(hook).format(&self.overview);
+            let line = HookLine::new(hook);
+            if !line.is_routine_load() {
+                text += &line.format(&self.overview);
+            }
         }
         text
     }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use nix::errno::Errno;
+
 use super::content::strip_unit_directory;
 use super::diagnostic::Diagnostic;
 use super::paths::Content;
@@ -85,6 +87,10 @@ impl Origins {
             output,
             ..
         } = *failure;
+        if is_disk_fault(reason) {
+            return Vec::new();
+        }
+
         let details = format!("{reason}\n{output}");
         let mut found = Vec::new();
         let setting = list_suspects(failure)
@@ -236,7 +242,30 @@ impl PathOrigin {
             .find(|word| word.len() > 1 && count_mentions(template, word) == 1);
         word.and_then(|word| self.find_line(|line| count_mentions(line, word) > 0))
             .or_else(|| match_line(template, &read_new_lines(diff), number))
+            .or_else(|| self.find_upstream_use(complaint))
     }
+
+    /// Returns the first line that passes requests to an upstream which nginx does not know.
+    fn find_upstream_use(&self, complaint: &str) -> Option<usize> {
+        let (_, rest) = complaint.split_once(" in upstream ")?;
+        let name = list_quoted(rest).next()?;
+        self.find_line(|line| line.contains("_pass") && count_mentions(line, name) > 0)
+    }
+}
+
+/// Returns whether a write has failed for a reason that no line of the site has caused.
+fn is_disk_fault(reason: &str) -> bool {
+    // The hook service's sandbox makes these paths read-only, so there the site's path is the cause.
+    let is_below = |directory: &str| reason.contains(&format!("cannot write {directory}/"));
+    let is_protected = is_below("/boot") || (is_below("/usr") && !is_below("/usr/local"));
+
+    // Compare the numbers, because the texts depend on the host's C library.
+    let has_error = |errno: Errno| reason.contains(&format!("(os error {})", errno as i32));
+    let is_read_only = has_error(Errno::EROFS) && !is_protected;
+    let is_full_or_broken = [Errno::ENOSPC, Errno::EDQUOT, Errno::EIO]
+        .into_iter()
+        .any(has_error);
+    reason.starts_with("file not written") && (is_read_only || is_full_or_broken)
 }
 
 fn list_quoted(complaint: &str) -> impl Iterator<Item = &str> {

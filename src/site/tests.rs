@@ -336,6 +336,45 @@ fn a_complaint_about_a_line_after_a_loop_has_the_line_of_the_template() {
 }
 
 #[test]
+fn a_renamed_upstream_has_the_line_of_its_use() {
+    let failure = HostFailure {
+        host: "h4",
+        step: "check",
+        reason: "check: exit 1",
+        output: "host not found in upstream \"shop\" in /etc/nginx/conf.d/shop.conf:10",
+        diffs: &[],
+    };
+
+    let found = compile_example(&[]).locate_failure("edge", &failure);
+    let places = Vec::from_iter(found.iter().map(|error| (error.file.as_str(), error.line)));
+    assert_eq!(places, [(EDGE, 2), (UPSTREAM, 11)]);
+}
+
+#[test]
+fn a_fault_of_the_disk_has_no_line() {
+    let compiled = compile_example(&[]);
+    for (error, count) in [
+        ("Read-only file system (os error 30)", 0),
+        ("No space left on device (os error 28)", 0),
+        ("Not a directory (os error 20)", 1),
+    ] {
+        let reason = format!("file not written: cannot write /srv/shop/index.html: {error}");
+        let failure = HostFailure {
+            host: "h2",
+            step: "write",
+            reason: &reason,
+            output: "",
+            diffs: &[],
+        };
+        assert_eq!(
+            compiled.locate_failure("shop", &failure).len(),
+            count,
+            "{error}"
+        );
+    }
+}
+
+#[test]
 fn a_failed_start_has_the_line_of_its_directive() {
     let file = "services/shop/files/etc/systemd/system/shop.service";
     let unit =

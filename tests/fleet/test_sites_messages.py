@@ -28,6 +28,24 @@ def test_a_unit_that_fails_on_a_new_host_has_its_setting(site):
     assert "web (site production): [" in printed and "\n[" not in printed
 
 
+def test_a_unit_that_cannot_start_is_refused_before_the_restart(site):
+    host = site.hosts["w1"]
+    host.take_steps()
+    drop_in = "/etc/systemd/system/web.service.d/options.conf"
+    site.write(f"services/web/files{drop_in}", "[Service]\nEnvironmentFile=/srv/web.env\n")
+    site.write("services/web/files/srv/web.conf", "two\n")
+    printed = site.ctl("apply", ".", status=FAILED)
+
+    assert "the unit cannot start" in printed and "was undone" in printed
+    assert f"services/web/files{drop_in}:2: error" in printed
+    assert host.read(drop_in) is None and host.read("/srv/web.conf") == "one\n"
+    assert host.take_steps() == []
+
+    site.write("services/web/files/srv/web.env", "PORT=8000\n")
+    site.apply()
+    assert host.take_steps() == ["web restart"]
+
+
 def test_a_stopped_instance_fails_an_apply_but_blocks_no_change(site):
     site.hosts["w1"].run("systemctl", "stop", "web", "etcd-announce@production.web")
     wait_for(lambda: site.attempt("status", ".").returncode == FAILED, "the status has the fault", interval=0.5)

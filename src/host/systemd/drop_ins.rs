@@ -13,7 +13,7 @@ use crate::config::sources::protection;
 use crate::host::Failure;
 
 /// The directories of unit files and drop-ins, the highest priority first: systemd.unit(5).
-const UNIT_PATHS: [&str; 13] = [
+pub(super) const UNIT_PATHS: [&str; 13] = [
     "etc/systemd/system.control",
     "run/systemd/system.control",
     "run/systemd/transient",

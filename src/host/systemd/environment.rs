@@ -126,13 +126,36 @@ fn is_plain_path(path: &str) -> bool {
     !path.contains(['*', '?', '[', '{', '\\']) && explain_hidden(Path::new(path)).is_none()
 }
 
+/// An assignment in a unit file.
+pub(super) struct Directive {
+    /// The number of its first line.
+    pub(super) line: usize,
+    pub(super) is_in_service: bool,
+    pub(super) name: String,
+    pub(super) value: String,
+}
+
 /// The keys and values of the `[Service]` section, with continuation lines joined.
 pub(super) fn directives(text: &str) -> Vec<(String, String)> {
+    parse_directives(text)
+        .into_iter()
+        .filter(|directive| directive.is_in_service)
+        .map(|directive| (directive.name, directive.value))
+        .collect()
+}
+
+/// Parses the assignments of all sections.
+pub(super) fn parse_directives(text: &str) -> Vec<Directive> {
     let mut found = Vec::new();
     let mut in_service = false;
+    let mut first_line = 1;
     let mut line = String::new();
     // The empty line ends a continuation at the end of the file.
-    for physical in text.trim_start_matches('\u{feff}').lines().chain([""]) {
+    for (number, physical) in (1..).zip(text.trim_start_matches('\u{feff}').lines().chain([""])) {
+        if line.is_empty() {
+            first_line = number;
+        }
+
         let physical = physical.strip_suffix('\r').unwrap_or(physical);
         if physical.trim_start().starts_with(['#', ';']) {
             continue;
@@ -148,10 +171,13 @@ pub(super) fn directives(text: &str) -> Vec<(String, String)> {
         let whole = whole.trim();
         if let Some(section) = whole.strip_prefix('[') {
             in_service = section.strip_suffix(']') == Some("Service");
-        } else if let Some((key, value)) = whole.split_once('=')
-            && in_service
-        {
-            found.push((key.trim().to_owned(), value.trim().to_owned()));
+        } else if let Some((key, value)) = whole.split_once('=') {
+            found.push(Directive {
+                line: first_line,
+                is_in_service: in_service,
+                name: key.trim().to_owned(),
+                value: value.trim().to_owned(),
+            });
         }
     }
     found

@@ -4,6 +4,7 @@
 mod drop_ins;
 mod environment;
 mod next_start;
+mod preflight;
 pub mod sandbox;
 mod service;
 mod sockets;
@@ -16,6 +17,7 @@ use sd_notify::NotifyState;
 pub use drop_ins::{check_environment, list_changed_variables};
 pub(crate) use drop_ins::{check_environment_files, parse_unit};
 pub(crate) use next_start::{NextStart, PACKAGED_UNIT, UnitFiles};
+pub(crate) use preflight::{UnitFault, find_unit_fault, has_unmet_need};
 pub use service::inspected_environment;
 pub(crate) use service::{ServiceOptions, check_inspected, member_name};
 pub use sockets::{SocketError, Sockets};

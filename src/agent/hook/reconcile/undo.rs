@@ -103,13 +103,21 @@ async fn find_in_keys(
     plan: &StatePlan,
     index: u64,
 ) -> Result<Option<u64>, HistoryError> {
+    match fetch_last_of_hook(client, plan).await? {
+        Some(last) => find_undone_since(client, &last, index).await,
+        None => Ok(None),
+    }
+}
+
+/// Fetches the last recorded change of a running hook's keys or definition.
+pub(super) async fn fetch_last_of_hook(
+    client: &Client,
+    plan: &StatePlan,
+) -> Result<Option<HistoryEntry>, HistoryError> {
     let mut changes = Vec::new();
     for subject in plan.watched_subjects() {
         changes.extend(fetch_last_change(client, subject.api, &subject.key).await?);
     }
 
-    match changes.iter().max_by_key(|change| change.id) {
-        Some(last) => find_undone_since(client, last, index).await,
-        None => Ok(None),
-    }
+    Ok(changes.into_iter().max_by_key(|change| change.id))
 }

@@ -35,6 +35,7 @@ use crate::agent::rollout::turn::Loss;
 use crate::client::Client;
 use crate::fleet::rollout::state::FollowerName;
 use crate::fleet::site_names::REFUSAL;
+use crate::host::systemd::UnitFault;
 
 /// The context that a hook needs to apply a change on this host: its settings, client and state
 /// file.
@@ -165,6 +166,10 @@ pub(crate) enum ApplyError {
     Check(String, Outcome),
     #[error("the check of the new files {0}; restored the old files, and ran no command")]
     HookCheck(Outcome),
+    #[error(
+        "{0}; correct that line, or create what it names in `prepare`; restored the old files, and ran no command"
+    )]
+    Unit(Box<UnitFault>),
     /// A site would replace a file that no hook has written. `diff` may contain secrets.
     #[error(
         "{path} {refusal}; correct the site's copy, or set `overwrite: true`", refusal = REFUSAL
@@ -230,6 +235,7 @@ impl ApplyError {
             Self::Check(_, outcome) | Self::HookCheck(outcome) => {
                 format!("check: {}", outcome.summary())
             }
+            Self::Unit(fault) => fault.to_string(),
             Self::PrepareCommand(outcome) => format!("prepare: {}", outcome.summary()),
             Self::Foreign { .. } | Self::MissingOwner(_) | Self::NewOwner => self.to_string(),
             Self::Command(_, outcome) => outcome.summary(),
@@ -248,7 +254,7 @@ impl ApplyError {
             Self::Verify(..) | Self::Superseded => ("verify", true),
             Self::PrepareCommand(_) => ("prepare", true),
             Self::MissingOwner(_) | Self::NewOwner => ("prepare", false),
-            Self::Foreign { .. } => ("check", false),
+            Self::Foreign { .. } | Self::Unit(_) => ("check", false),
             Self::Relapse(..) => ("hold", true),
             Self::Return(_) => ("return", false),
             Self::Postponed(_) => ("withdraw", false),
@@ -294,6 +300,7 @@ impl ApplyError {
             | Self::Held(_)
             | Self::Record(..)
             | Self::Foreign { .. }
+            | Self::Unit(_)
             | Self::MissingOwner(_)
             | Self::NewOwner
             | Self::Return(_)

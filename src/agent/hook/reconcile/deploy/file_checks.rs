@@ -98,10 +98,6 @@ impl Attempt {
     /// The old files are restored if the check fails. They are also restored if `change` is dropped
     /// without a call to [`Attempt::replace`].
     pub(crate) async fn check_together(&self, change: &mut Change) -> Result<(), ApplyError> {
-        let Some(check) = self.plan.hook_check() else {
-            return Ok(());
-        };
-
         match &change.installed {
             Some(installed) if installed.is_intact() => return Ok(()),
             // Postpone the change, because a new file was modified after its check. For example,
@@ -113,18 +109,17 @@ impl Attempt {
             None => {}
         }
 
+        let Some(check) = self.plan.hook_check() else {
+            return Ok(());
+        };
+
         let is_command_due = change.needs_command() || self.record.is_command_pending;
         if !is_command_due {
             return Ok(());
         }
 
         change.service_lock = self.lock_service().await?;
-
-        let plan = Arc::clone(&self.plan);
-        let new = std::mem::take(&mut change.new);
-        let (mut installed, new) =
-            in_thread(move || Ok((UncheckedFiles::install(plan, &new)?, new))).await?;
-        change.new = new;
+        let mut installed = self.install_provisionally(change).await?;
 
         let outcome = self.execute(Arc::new(check)).await;
         if outcome.is_success() {
@@ -138,6 +133,19 @@ impl Attempt {
             return Err(error);
         }
         Err(ApplyError::HookCheck(outcome))
+    }
+
+    /// Puts the new files in place. Dropping the result restores the old files.
+    pub(crate) async fn install_provisionally(
+        &self,
+        change: &mut Change,
+    ) -> Result<UncheckedFiles, ApplyError> {
+        let plan = Arc::clone(&self.plan);
+        let new = std::mem::take(&mut change.new);
+        let (installed, new) =
+            in_thread(move || Ok((UncheckedFiles::install(plan, &new)?, new))).await?;
+        change.new = new;
+        Ok(installed)
     }
 
     /// Takes an exclusive lock that serializes all hooks whose `check` runs the same program, such

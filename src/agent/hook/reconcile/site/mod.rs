@@ -3,6 +3,7 @@
 //! - `announcer` starts and stops the service's announcer, without restarting the service.
 //! - `overwrite` protects the files that no hook has written, and `replaceable` has the exceptions.
 //! - `modes` applies `default-mode`.
+//! - `preflight` refuses a unit that cannot start.
 //! - `passed` records a successful change.
 //!
 //! A *balancer* is a hook whose templates list instances. Its edits take turns, and are rendered
@@ -24,5 +25,6 @@ pub(super) mod leaving;
 pub(super) mod modes;
 mod overwrite;
 mod passed;
+mod preflight;
 mod rebuild;
 pub(super) mod replaceable;

@@ -94,6 +94,11 @@ impl Guard {
                 let change = &mut work.staged().change;
                 change.is_forced = trial.terms.is_forced;
                 attempt.check_together(change).await?;
+                if let Some(prepared) = &self.prepared
+                    && let Ok(files) = &prepared.files
+                {
+                    Box::pin(attempt.check_unit(change, files)).await?;
+                }
             }
             Step::CheckInPlace => attempt.check_in_place().await?,
 

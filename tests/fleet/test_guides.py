@@ -133,6 +133,8 @@ def test_grants_a_job_a_colleague_and_a_role(site):
     worker.run("etcdctl", "reboot", "--max", "1")
 
     follow(site, "services-and-jobs/unit")
+    # These hosts have no package, and would refuse a unit whose program is missing.
+    site.replace("services/job/files/etc/systemd/system/job.service", "/usr/bin/etcdctl", "/run/programs/etcdctl")
     follow(site, "services-and-jobs/add", {"restart: job": "{restart: job, healthy-for: 0}"})
 
     follow(site, "fleet/role")

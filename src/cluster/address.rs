@@ -6,7 +6,7 @@ use std::fmt;
 const EXPECTED: &str = "host:port, such as 10.0.0.1:4001, [fd00::1]:4001 or node1.example:4001";
 
 /// The peer port of an address without one.
-const PEER_PORT: u16 = 7001;
+pub(crate) const PEER_PORT: u16 = 7001;
 
 /// A host and a port, not yet resolved, and whether the server there uses TLS.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -6,11 +6,9 @@ use serde::Deserialize;
 
 use crate::client::{Answer, ApiError, Error, Get, Request};
 use crate::cluster::Address;
+use crate::cluster::address::PEER_PORT;
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
-
-/// The port of a peer URL without one: the peer port of etcd 0.4.
-const PEER_PORT: u16 = 7001;
 
 /// The timeout for the request that identifies a peer port.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -6,9 +6,8 @@ use super::diagnostic::Findings;
 use super::inventory::{Header, parse_member_address};
 use super::paths::{Content, ManagedPath};
 use super::resolve::Resolved;
+use crate::cluster::address::PEER_PORT;
 use crate::yaml::report::suggestion;
-
-const PEER_PORT: &str = "7001";
 
 type Services<'a> = BTreeMap<&'a str, Resolved<'a>>;
 
@@ -84,7 +83,8 @@ fn check_ports(header: &Header, services: &Services<'_>, findings: &mut Findings
                 .members
                 .get(target)
                 .map(|text| parse_member_address(text))
-                && (port == PEER_PORT || port.parse::<u16>() == Ok(member.port))
+                && let Ok(number) = port.parse::<u16>()
+                && (number == PEER_PORT || number == member.port)
             {
                 let message =
                     format!("etcd uses port {port} on the member {target}; choose another port");

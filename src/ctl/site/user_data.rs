@@ -9,14 +9,13 @@ use super::credentials::{Credentials, list_members, secret_file_option};
 use super::locate::require_site;
 use crate::access::Permissions;
 use crate::cluster::Address;
+use crate::cluster::address::PEER_PORT;
 use crate::cluster::secret::Secret;
 use crate::ctl::security::token::make_claims;
 use crate::ctl::{Exit, GlobalOptions, args};
 use crate::fleet::site::layout;
 use crate::site::{Header, read_header};
 use crate::yaml::report::suggestion;
-
-const PEER_PORT: u16 = 7001;
 
 /// The start of the user-data. The `coreos` section is inside a file, because cloud-init's schema does not allow it.
 const WRAPPER: &str = r#"#cloud-config

@@ -22,9 +22,8 @@ use super::rendering::prepare::{Prepared, SourceCheck};
 use super::schedule::Schedule;
 use super::site::balancer::Balancer;
 use super::storage::backup;
-use super::storage::claim::{
-    ClaimError, claim, inherit_pending_command, inherit_preparation, wait_for_release,
-};
+use super::storage::claim::{ClaimError, claim, wait_for_release};
+use super::storage::inheritance::{inherit_pending_command, inherit_preparation};
 use super::storage::origin::Origin;
 use super::storage::owned;
 use super::storage::record::{RecordFile, RenderRecord};

@@ -7,6 +7,7 @@
 //! - `lineage` chooses the version that a rollback restores.
 //! - `owned` records which paths the hook has created, and decides which to prune.
 //! - `claim` prevents two hooks from writing the same file.
+//! - `inheritance` carries over the state of a renamed hook.
 //! - `refusal` keeps the difference of a file that a site may not overwrite.
 //! - `drift` detects edits by other programs.
 
@@ -14,6 +15,7 @@ pub(crate) mod backup;
 pub(crate) mod claim;
 pub(crate) mod drift;
 pub(crate) mod good;
+pub(crate) mod inheritance;
 pub(crate) mod lineage;
 pub(crate) mod origin;
 pub(crate) mod owned;

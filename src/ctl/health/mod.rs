@@ -10,6 +10,7 @@ mod finding;
 mod fleet;
 pub(super) mod hook_prefixes;
 mod host;
+mod member_table;
 pub(super) mod metrics;
 mod reboot_lock;
 mod rollouts;

@@ -13,6 +13,7 @@ use super::status::list_notes;
 use super::suspects::{describe_suspects, read_change};
 use crate::ctl::session::Session;
 use crate::ctl::site_names::find_service;
+use crate::fleet::report::READ_DENIED;
 use crate::fleet::rollout::{
     AutomaticUndo, ChangeOutcome, ChangeProgress, Group, HookResult, HookStage, ListedHalt,
     ListedRollout, Overview, Phase, Supersession, Suspect,
@@ -119,7 +120,7 @@ impl FollowedChange {
             let awaits_rights = find_service(&hook.group).is_some()
                 && step
                     .detail
-                    .is_some_and(|detail| detail.contains("may not read the keys"));
+                    .is_some_and(|detail| detail.contains(READ_DENIED));
             if is_new_failure || awaits_rights || step.state == name_stage(HookStage::Halted) {
                 step.state = name_stage(HookStage::Waiting);
                 step.detail = None;

@@ -38,6 +38,10 @@ use crate::fleet::hook_source::SiteSource;
 pub(crate) use crate::fleet::rollout::StepOutput;
 use crate::fleet::rollout::progress::HookProgress;
 
+/// The words with which a hook reports that it lacks the rights to its keys. Clients search for
+/// them in the reports of agents of any release, so they must not change.
+pub(crate) const READ_DENIED: &str = "may not read the keys";
+
 /// The endpoint that lists the status of all hosts. Workers and standbys also send their reports to
 /// it.
 pub(crate) const FLEET_PATH: &str = "/v2/fleet";

@@ -34,6 +34,7 @@ use crate::agent::hook::watch::{Update, Watch};
 use crate::agent::hook::{PrintLine, sleep_until};
 use crate::client::Client;
 use crate::cluster::Address;
+use crate::fleet::report::READ_DENIED;
 use crate::util::backoff::jitter;
 
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -385,7 +386,7 @@ impl Run {
                 if error.is_unauthorized() && (self.plan.name.is_some() || has_new_credentials) =>
             {
                 let error = error.explain(&self.plan.subject);
-                self.mark_lost(&format!("may not read the keys ({error}); retrying"));
+                self.mark_lost(&format!("{READ_DENIED} ({error}); retrying"));
                 self.source = Source::Retry(Instant::now() + jitter(RETRY_AFTER));
             }
             Some(Err(error)) => return Err(error),

@@ -25,6 +25,7 @@ use crate::agent::hook::watch::{Changes, Update, Watch, to_v2};
 use crate::client::Client;
 use crate::client::watch::{fetch_progress, fetch_status, fetch_unfiltered_progress};
 use crate::cluster::Address;
+use crate::fleet::report::READ_DENIED;
 use crate::fleet::rollout::to_idle_interval;
 use crate::util::backoff::{Backoff, jitter};
 
@@ -175,7 +176,7 @@ impl Follower {
             let what = if error.needs_listing() {
                 continue;
             } else if error.is_unauthorized() {
-                "may not read the keys"
+                READ_DENIED
             } else if error.is_unavailable() {
                 "no member can be watched"
             } else {

@@ -21,6 +21,11 @@ const SPECIAL_VARIABLES: &[&str] = &[
 #[rustfmt::skip]
 const SETTINGS: &[&str] = &["become", "local", "managed", "port", "python_interpreter", "ssh_port", "ssh_user"];
 
+// The advice for the author of a hook, which `to_site_advice` replaces.
+const SUPPLY_VALUE: &str = "put the value in `vars`, or read a key with `get`";
+const SUPPLY_RESULT: &str = "put the result in `vars`";
+const SUPPLY_SECRET: &str = "store the secret in a key";
+
 /// Returns whether `name` is a fact or a special variable that Ansible defines automatically.
 pub(crate) fn is_fact(name: &str) -> bool {
     match name.strip_prefix("ansible_") {
@@ -42,38 +47,29 @@ pub(super) fn require_fact(value: Value, name: &str) -> Result<Value, Error> {
 }
 
 /// Explains why an Ansible function, filter or test is unsupported, and what to use instead.
-pub(crate) fn explain_unsupported(name: &str) -> Option<&'static str> {
-    Some(match name.trim_start_matches("ansible.builtin.") {
-        "lookup" | "query" | "q" => {
-            "Ansible's lookups are not supported, so put the value in `vars`, or read a key with `get`"
-        }
+pub(crate) fn explain_unsupported(name: &str) -> Option<String> {
+    let (subject, advice) = match name.trim_start_matches("ansible.builtin.") {
+        "lookup" | "query" | "q" => ("Ansible's lookups are", SUPPLY_VALUE),
         "now" | "password_hash" | "random" | "shuffle" | "strftime" | "to_datetime" => {
-            "times, salts and random values are not supported, so put the result in `vars`"
+            ("times, salts and random values are", SUPPLY_RESULT)
         }
         "directory" | "exists" | "expanduser" | "expandvars" | "file" | "fileglob" | "link"
-        | "realpath" | "relpath" => {
-            "reading the file system is not supported, so put the result in `vars`"
-        }
-        "unvault" | "vault" => "Ansible Vault is not supported, so store the secret in a key",
+        | "realpath" | "relpath" => ("reading the file system is", SUPPLY_RESULT),
+        "unvault" | "vault" => ("Ansible Vault is", SUPPLY_SECRET),
         name if name.contains('.')
             || matches!(name, "ipaddr" | "ipv4" | "ipv6" | "ipwrap" | "json_query") =>
         {
-            "plugins of Ansible's collections are not supported, so put the result in `vars`"
+            ("plugins of Ansible's collections are", SUPPLY_RESULT)
         }
         _ => return None,
-    })
+    };
+    Some(format!("{subject} not supported, so {advice}"))
 }
 
 /// Rewrites the advice of [`explain_unsupported`] in a message for a site, which has no keys.
 pub(crate) fn to_site_advice(message: &str) -> String {
     message
-        .replace(
-            "value in `vars`, or read a key with `get`",
-            "value in a variable or a secret",
-        )
-        .replace("result in `vars`", "result in a variable or a secret")
-        .replace(
-            "store the secret in a key",
-            "supply the secret with `--secrets`",
-        )
+        .replace(SUPPLY_VALUE, "put the value in a variable or a secret")
+        .replace(SUPPLY_RESULT, "put the result in a variable or a secret")
+        .replace(SUPPLY_SECRET, "supply the secret with `--secrets`")
 }

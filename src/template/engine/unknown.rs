@@ -59,8 +59,8 @@ pub(super) fn find(
             Kind::Function => ("function", is_function(&name)),
         };
         if !exists {
-            let remedy =
-                explain_unsupported(&name).unwrap_or("correct its name, or use a supported one");
+            let remedy = explain_unsupported(&name)
+                .unwrap_or_else(|| String::from("correct its name, or use a supported one"));
             found.push(Unknown {
                 line: code.line(pc),
                 message: format!("unknown {noun}: {}; {remedy}", excerpt(&name)),

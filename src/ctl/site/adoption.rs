@@ -12,23 +12,48 @@ use crate::ctl::rollout::explain::{RESPONSE_TIMEOUT, to_line};
 use crate::ctl::rollout::print_progress;
 use crate::ctl::session::Session;
 use crate::fleet::rollout::advice::quote;
+use crate::fleet::site::SiteStatus;
 use crate::site::plan::{Action, PlanInput, warn_of_kept_modes};
 
 /// Prints the warnings that the plan lacked, and adds them to `report`.
-pub(super) async fn report_modes(
+pub(super) async fn report_warnings(
     session: &Session,
     site: &LoadedSite,
     comparison: &Comparison,
     report: &mut ChangeReport,
 ) -> Result<(), Exit> {
-    let plan = &comparison.plan;
-    let mut files = plan.changes.iter().flat_map(|change| &change.effect.files);
-    if !files.any(|file| file.action == Action::Add) {
+    let changes = &comparison.plan.changes;
+    let mut files = changes.iter().flat_map(|change| &change.effect.files);
+    let adds_files = files.any(|file| file.action == Action::Add);
+    let removes_services = changes
+        .iter()
+        .any(|change| change.effect.action == Action::Remove);
+    if !adds_files && !removes_services {
         return Ok(());
     }
 
     let request = session.client.fetch_site_status(site.name());
-    let Ok(Ok(status)) = tokio::time::timeout(RESPONSE_TIMEOUT, request).await else {
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, request).await;
+    let status = response.ok().and_then(Result::ok);
+
+    if adds_files {
+        report_modes(session, site, comparison, status.as_ref(), report)?;
+    }
+    if removes_services {
+        report_running_units(session, comparison, status.as_ref(), report)?;
+    }
+    Ok(())
+}
+
+/// Warns of the adopted files whose mode contradicts their default.
+fn report_modes(
+    session: &Session,
+    site: &LoadedSite,
+    comparison: &Comparison,
+    status: Option<&SiteStatus>,
+    report: &mut ChangeReport,
+) -> Result<(), Exit> {
+    let Some(status) = status else {
         let warning = "etcdctl: warning: cannot check the modes of adopted files; run etcdctl plan";
         print_progress(session, warning);
         return Ok(());
@@ -37,11 +62,11 @@ pub(super) async fn report_modes(
     let mut warnings = warn_of_kept_modes(&PlanInput {
         compiled: &site.compiled,
         stored: &comparison.stored,
-        status: &status,
+        status,
         secrets: &site.secrets,
         allowed_missing: &[],
     });
-    warnings.retain(|warning| !plan.warnings.contains(warning));
+    warnings.retain(|warning| !comparison.plan.warnings.contains(warning));
 
     for warning in &warnings {
         print_progress(session, &format_diagnostic(warning));
@@ -54,26 +79,21 @@ pub(super) async fn report_modes(
 }
 
 /// Warns of the units that still run on the hosts from which the apply has removed their services.
-pub(super) async fn report_running_units(
+fn report_running_units(
     session: &Session,
-    site: &LoadedSite,
     comparison: &Comparison,
+    status: Option<&SiteStatus>,
     report: &mut ChangeReport,
 ) -> Result<(), Exit> {
-    let changes = comparison.plan.changes.iter();
-    let removals = Vec::from_iter(changes.filter(|change| change.effect.action == Action::Remove));
-    if removals.is_empty() {
-        return Ok(());
-    }
-
-    let request = session.client.fetch_site_status(site.name());
-    let Ok(Ok(status)) = tokio::time::timeout(RESPONSE_TIMEOUT, request).await else {
+    let Some(status) = status else {
         let warning =
             "etcdctl: warning: cannot check whether the units of the removed services still run";
         print_progress(session, warning);
         return Ok(());
     };
 
+    let changes = comparison.plan.changes.iter();
+    let removals = Vec::from_iter(changes.filter(|change| change.effect.action == Action::Remove));
     let mut running = BTreeMap::<&str, Vec<&str>>::new();
     for (name, host) in &status.hosts {
         for removal in removals

@@ -308,14 +308,7 @@ impl<'a> SiteJob<'a> {
                 ))
             })?;
         }
-        Box::pin(adoption::report_modes(
-            session,
-            &self.site,
-            comparison,
-            &mut self.report,
-        ))
-        .await?;
-        Box::pin(adoption::report_running_units(
+        Box::pin(adoption::report_warnings(
             session,
             &self.site,
             comparison,

@@ -3,6 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
+use rustix::time::{ClockId, clock_gettime};
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -12,7 +13,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for `daemon-reload`, which is as long as systemd waits for its generators.
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(90);
 
-const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,Job,MainPID,StateChangeTimestampMonotonic,InactiveExitTimestampMonotonic,BindsTo,Requires,PartOf";
+const PROPERTIES: &str = "--property=LoadState,ActiveState,SubState,Job,MainPID,StateChangeTimestampMonotonic,InactiveExitTimestampMonotonic,ActiveEnterTimestampMonotonic,NRestarts,BindsTo,Requires,PartOf";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct UnitState {
@@ -23,6 +24,10 @@ pub(crate) struct UnitState {
     started_at: u64,
     /// The monotonic time of the last change of state, such as the end of a reload.
     changed_at: u64,
+    /// The monotonic time, in microseconds, at which the unit last became active.
+    active_at: u64,
+    /// Whether `Restart=` has caused the last start. A requested start clears systemd's counter.
+    has_restarted: bool,
     /// The ID of the main process, or zero if there is none.
     pub(super) main_pid: u32,
     /// The units in `BindsTo=`. This unit stops when any of them becomes inactive.
@@ -66,6 +71,10 @@ impl UnitState {
             changed_at: get("StateChangeTimestampMonotonic")
                 .and_then(|time| time.parse().ok())
                 .unwrap_or(0),
+            active_at: get("ActiveEnterTimestampMonotonic")
+                .and_then(|time| time.parse().ok())
+                .unwrap_or(0),
+            has_restarted: get("NRestarts").is_some_and(|count| count != "0"),
             main_pid: get("MainPID").and_then(|pid| pid.parse().ok()).unwrap_or(0),
             binds_to: list("BindsTo").collect(),
             depends_on: list("Requires").chain(list("PartOf")).collect(),
@@ -85,6 +94,15 @@ impl UnitState {
 
     pub(crate) fn has_changed_since(&self, earlier: &Self) -> bool {
         self.changed_at != earlier.changed_at
+    }
+
+    /// Returns how long the unit has been active, if its last start was an automatic restart.
+    pub(super) fn find_uptime_after_crash(&self) -> Option<Duration> {
+        if !self.has_restarted {
+            return None;
+        }
+        let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).ok()?;
+        now.checked_sub(Duration::from_micros(self.active_at))
     }
 
     /// Returns whether the unit is reloading or has a job.

@@ -484,6 +484,7 @@ impl Survey<'_> {
             has_key: spellings
                 .into_iter()
                 .any(|(api, key)| has_key(self.store, api, key)),
+            is_recovering: announcer.is_some_and(|announcer| announcer.is_recovering),
             is_in_turn: self
                 .state
                 .hooks_of(host)

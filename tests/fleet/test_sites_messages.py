@@ -1,5 +1,7 @@
 """What `apply` and `history` print about a site's faults and long paths. Needs root."""
 
+import time
+
 import pytest
 from fixture.processes import wait_for
 from fixture.sites import FAILED, UNIT, SiteFleet
@@ -59,6 +61,26 @@ def test_a_stopped_instance_fails_an_apply_but_blocks_no_change(site):
     assert not site.read_json("apply", ".", "--timeout", "3s", statuses=(FAILED,))["wait"]["complete"]
     site.ctl("host", "drain", "w1")
     assert "warning: not confirmed on w1 (drained): web" in site.ctl("apply", ".")
+
+
+def test_a_crash_loop_fails_an_apply_while_the_instance_is_up(site):
+    host = site.hosts["w1"]
+
+    def start(restarts):
+        properties = f"NRestarts={restarts}\nActiveEnterTimestampMonotonic={time.monotonic_ns() // 1000}\n"
+        (host.root / "run/web.service.properties").write_text(properties)
+        host.run("systemctl", "restart", "etcd-announce@production.web")
+        wait_for(site.list_instances, "the instance is announced")
+
+    start(restarts=0)
+    site.ctl("apply", ".", "--timeout", "15s")
+
+    start(restarts=3)
+    assert "web is down on w1" in site.ctl("apply", ".", "--timeout", "3s", status=FAILED)
+    assert "restarted it after a crash" in site.ctl("status", ".", status=FAILED)
+
+    # The instance stays up from now on.
+    assert site.apply() == {"w1": "unchanged"}
 
 
 def test_the_history_counts_paths_that_are_too_wide(site):

@@ -55,10 +55,12 @@ pub(crate) use self::status::describe_follower;
 use self::stop::StopTrigger;
 use super::drain::DrainWatch;
 use super::lock::Signals;
+use super::unit::UnitState;
 use crate::api::Api;
 use crate::client::report::Publisher;
 use crate::client::{self, Client};
 use crate::fleet::report::AnnouncerFacts;
+use crate::fleet::site::layout;
 use crate::host::{stderr, systemd};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
@@ -72,6 +74,10 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Load balancers keep sending traffic while the key exists. Waiting keeps the service up for that
 /// traffic, because systemd stops the service only after its announcer has exited.
 const TURN_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The time for which a site's unit must stay up after a crash. It is shorter than the wait of
+/// `apply` for an instance, so that a single crash fails no apply.
+const RECOVERY_TIME: Duration = Duration::from_secs(20);
 
 pub(crate) struct Service<'a> {
     pub(crate) entry: Entry<'a>,
@@ -222,9 +228,14 @@ impl<'a> Service<'a> {
         };
 
         let mut tracker = Tracker::new(self.thresholds);
+        let (mut result, recovery_end) =
+            tokio::join!(check.run(), Box::pin(self.find_recovery_end()));
+
         loop {
-            let result = check.run().await;
-            status.update_facts(|facts| facts.has_failed_check = result.is_err());
+            status.update_facts(|facts| {
+                facts.has_failed_check = result.is_err();
+                facts.is_recovering = recovery_end.is_some_and(|end| Instant::now() < end);
+            });
             if let Some(progress) = tracker.record(result) {
                 stderr::line(progress);
             }
@@ -234,7 +245,17 @@ impl<'a> Service<'a> {
                 input.send_replace(current);
             }
             sleep(tracker.pause(self.intervals)).await;
+            result = check.run().await;
         }
+    }
+
+    /// Returns when a site's unit will count as recovered, if it has just crashed. One query is
+    /// enough, because each crash also restarts the announcer.
+    async fn find_recovery_end(&self) -> Option<Instant> {
+        layout::parse_instance_key(self.entry.key)?;
+        let unit = UnitState::query(self.unit?).await?;
+        let remaining = RECOVERY_TIME.checked_sub(unit.find_uptime_after_crash()?)?;
+        Some(Instant::now() + remaining)
     }
 
     fn to_facts(&self) -> AnnouncerFacts {

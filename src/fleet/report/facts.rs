@@ -32,6 +32,9 @@ pub(crate) struct AnnouncerFacts {
     /// Whether the last health check failed, even if the key is still announced.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) has_failed_check: bool,
+    /// Whether systemd has just restarted a site's unit after a crash. Rollouts ignore this.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) is_recovering: bool,
     /// The reason why the announcer stopped. The daemon keeps it after the process has ended.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) stop: Option<StopCause>,

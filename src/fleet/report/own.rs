@@ -242,6 +242,7 @@ pub(crate) fn summarize(mut items: Items) -> Vec<u8> {
 
         if let Some(announcer) = &mut item.announcer {
             announcer.has_failed_check = false;
+            announcer.is_recovering = false;
             announcer.waits_for = None;
         }
         if let Some(source) = &mut item.hooks_from {

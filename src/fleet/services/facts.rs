@@ -66,6 +66,8 @@ pub(crate) struct InstanceFacts {
     /// The state in the host's last report, or `None` if that has no such announcer.
     pub(crate) announcer: Option<AnnouncerState>,
     pub(crate) has_key: bool,
+    /// Whether its unit has just crashed. A unit in a crash loop may pass every health check.
+    pub(crate) is_recovering: bool,
     /// Whether a running turn affects the instance.
     pub(crate) is_in_turn: bool,
     /// Whether the cluster does not count on the instance, as on the standby of a primary.
@@ -140,7 +142,9 @@ impl HostFacts {
         });
 
         match instance.announcer {
-            Some(AnnouncerState::Announced | AnnouncerState::Settling) if instance.has_key => {
+            Some(AnnouncerState::Announced | AnnouncerState::Settling)
+                if instance.has_key && !instance.is_recovering =>
+            {
                 Condition::Healthy
             }
             _ if self.is_leaving => Condition::Leaving,
@@ -151,6 +155,7 @@ impl HostFacts {
             Some(AnnouncerState::Down | AnnouncerState::Stopped | AnnouncerState::ShutDown) => {
                 Condition::Down
             }
+            _ if instance.is_recovering => Condition::Down,
             None if !instance.has_key => Condition::Down,
             Some(_) | None => Condition::Unconfirmed,
         }

@@ -255,6 +255,9 @@ fn explain_instance(
     condition: Condition,
 ) -> Option<Finding> {
     let cause = match instance.announcer {
+        Some(AnnouncerState::Announced | AnnouncerState::Settling) if instance.is_recovering => {
+            "systemd has just restarted it after a crash, and it has yet to stay up"
+        }
         _ if !instance.detail.is_empty() => instance.detail.as_str(),
         None => "the host reports no announcer for it",
         Some(AnnouncerState::Stopped | AnnouncerState::ShutDown) => "it was stopped",

@@ -61,6 +61,7 @@ def test_a_stopped_instance_fails_an_apply_but_blocks_no_change(site):
     assert not site.read_json("apply", ".", "--timeout", "3s", statuses=(FAILED,))["wait"]["complete"]
     site.ctl("host", "drain", "w1")
     assert "warning: not confirmed on w1 (drained): web" in site.ctl("apply", ".")
+    assert site.read_json("apply", ".")["healthWarnings"] == ["not confirmed on w1 (drained): web"]
 
 
 def test_a_crash_loop_fails_an_apply_while_the_instance_is_up(site):

@@ -325,7 +325,8 @@ impl<'a> SiteJob<'a> {
         deadline: &WaitDeadline,
     ) -> Result<(), Exit> {
         let remaining = self.limit.and(Some(deadline.remaining()));
-        let checked = health::check_instances(session, self.site.name(), remaining).await;
+        let checked =
+            health::check_instances(session, self.site.name(), remaining, &mut self.report).await;
         if checked.is_err() {
             self.report.mark_incomplete();
         }

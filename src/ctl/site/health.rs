@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use crate::ctl::Exit;
+use crate::ctl::change::ChangeReport;
 use crate::ctl::rollout::explain::to_line;
 use crate::ctl::rollout::{POLL_INTERVAL, WaitDeadline, print_progress};
 use crate::ctl::session::Session;
@@ -30,12 +31,16 @@ pub(super) async fn check_instances(
     session: &Session,
     site: &str,
     remaining: Option<Duration>,
+    report: &mut ChangeReport,
 ) -> Result<(), Exit> {
     let grace = remaining.unwrap_or(GRACE).clamp(REPORT_DELAY, GRACE);
     let view = wait_for_instances(session, site, grace).await?;
-    for warning in list_warnings(&view) {
+
+    let warnings = list_warnings(&view);
+    for warning in &warnings {
         print_progress(session, &to_line(&format!("etcdctl: warning: {warning}")));
     }
+    report.add("healthWarnings", "", serde_json::json!(warnings))?;
 
     let down = list_down(&view);
     let Some(&(service, host)) = down.first() else {

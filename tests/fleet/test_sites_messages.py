@@ -3,6 +3,7 @@
 import time
 
 import pytest
+from fixture.balanced import to_gate
 from fixture.processes import wait_for
 from fixture.sites import FAILED, UNIT, SiteFleet
 
@@ -82,6 +83,26 @@ def test_a_crash_loop_fails_an_apply_while_the_instance_is_up(site):
 
     # The instance stays up from now on.
     assert site.apply() == {"w1": "unchanged"}
+
+
+def test_a_host_that_catches_up_during_an_apply_has_changed(site):
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}, "all-hosts": {"hosts": ["w1", "w2"], "services": ["motd"]}})
+    site.write_service("motd", {"/srv/motd": "one\n"}, check=to_gate("motd"))
+    site.apply()
+    site.ctl("host", "drain", "w2")
+    site.write("services/motd/files/srv/motd", "two\n")
+    site.apply()
+
+    gate = site.hosts["w2"].root / "run/motd.closed"
+    gate.touch()
+    site.ctl("host", "resume", "w2")
+    wait_for(gate.with_suffix(".reached").exists, "w2 begins to catch up")
+
+    # Open the gate at the first line of progress about w2.
+    opener = f'"$@" 2>&1 | while read -r line; do echo "$line"; case $line in *w2:*) rm -f {gate};; esac; done'
+    printed = site.ctl("apply", ".", wrapper=["bash", "-o", "pipefail", "-c", opener, "bash"])
+    assert "w1  unchanged\nw2  changed    motd\n" in printed
+    assert site.apply() == {"w1": "unchanged", "w2": "unchanged"}
 
 
 def test_the_history_counts_paths_that_are_too_wide(site):

@@ -1,18 +1,23 @@
 //! Waits for the hooks that lack values of a keys file, but that the job's own change did not reach.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
 use super::deadline::WaitDeadline;
 use super::explain::indent;
-use super::follow::AwaitedHooks;
+use super::follow::{AwaitedHooks, DISCOVERY_LIMIT};
 use super::hooks::{DETAILED_FAILURES_MAX, detail_hook, is_unfinished, summarize_hook};
 use super::lagging::{LaggingHooks, to_id};
 use super::wait::{POLL_INTERVAL, RESTART_GRACE, RETRY_GRACE};
+use crate::client::RecordError;
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
 use crate::fleet::rollout::{HookResult, HookStage};
+
+/// The longest wait for the report that says whether a finished turn has altered its host.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl LaggingHooks {
     /// Waits until each hook has caught up once. Returns the reason if some have failed instead, or
@@ -66,6 +71,28 @@ impl LaggingHooks {
             sleep(POLL_INTERVAL).await;
         }
         Ok(None)
+    }
+
+    /// Fetches the results of a site's services that have caught up, or have been retired.
+    pub(crate) async fn fetch_results(
+        &self,
+        session: &Session,
+        awaited: &AwaitedHooks,
+    ) -> Result<Vec<HookResult>, RecordError> {
+        if self.0.is_empty() {
+            return Ok(Vec::new());
+        }
+        let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
+        let start = Instant::now();
+
+        loop {
+            let results = self.list_caught_up(&awaited.fetch_present(session, &deadline).await?);
+            let is_complete = results.iter().all(|hook| hook.changed.is_some());
+            if is_complete || start.elapsed() >= REPORT_TIMEOUT {
+                return Ok(results);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 }
 

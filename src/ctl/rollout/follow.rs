@@ -24,7 +24,7 @@ use crate::fleet::site::layout;
 /// The time limit for finding out which hooks to wait for, which is done before the change is
 /// written. It is long enough for a leader election, and for a newly started member to receive its
 /// first host reports.
-const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
+pub(super) const DISCOVERY_LIMIT: Duration = Duration::from_secs(60);
 
 /// The first interval at which the change of a site is polled.
 const SITE_POLL_MIN: Duration = Duration::from_millis(50);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::hooks::is_unfinished;
-use crate::fleet::rollout::{Group, HookResult, HookStage};
+use crate::fleet::rollout::{ChangeProgress, Group, HookResult, HookStage};
 
 /// The hooks that are not known to have applied the awaited prefixes, each with its host.
 #[derive(Clone, Default)]
@@ -17,6 +17,35 @@ impl LaggingHooks {
 
     pub(super) fn has_rollout(&self, group: &Group) -> bool {
         self.0.iter().any(|(lagging, _)| lagging == group)
+    }
+
+    /// Lists the results of those services of a site that no longer lag in `present`.
+    pub(super) fn list_caught_up(&self, present: &ChangeProgress) -> Vec<HookResult> {
+        let mut results = Vec::new();
+
+        for (group, host) in self.0.iter().filter(|(group, _)| group.to_site().is_some()) {
+            let listed = present
+                .hooks
+                .iter()
+                .find(|hook| hook.host == *host && hook.group == *group);
+            let is_gone = listed.is_none_or(|hook| hook.stage == HookStage::Removed);
+
+            if is_gone && !present.lacks_reports {
+                results.push(HookResult {
+                    host: host.clone(),
+                    group: group.clone(),
+                    stage: HookStage::Removed,
+                    phase: None,
+                    reason: None,
+                    changed: Some(true),
+                });
+            } else if let Some(hook) = listed
+                && hook.stage == HookStage::Applied
+            {
+                results.push(hook.clone());
+            }
+        }
+        results
     }
 
     pub(crate) fn remove_applied(&mut self, hooks: &[HookResult]) {

@@ -300,14 +300,7 @@ impl<'a> SiteJob<'a> {
             return Err(exit);
         }
 
-        let mut outcome = Vec::new();
-        if let Some(id) = change.id {
-            outcome = hooks.fetch_results(session, id).await.map_err(|error| {
-                Exit::incomplete(format!(
-                    "change {id} has succeeded, but its hosts cannot be listed: {error}"
-                ))
-            })?;
-        }
+        let outcome = Box::pin(results::fetch_outcome(session, hooks, change.id)).await?;
         Box::pin(adoption::report_warnings(
             session,
             &self.site,

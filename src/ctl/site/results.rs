@@ -6,9 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::comparison::Comparison;
+use crate::client::RecordError;
 use crate::ctl::Exit;
 use crate::ctl::change::ChangeReport;
+use crate::ctl::rollout::AwaitedHooks;
 use crate::ctl::rollout::explain::to_line;
+use crate::ctl::session::Session;
 use crate::fleet::hook_keys::SOURCE_NAME;
 use crate::fleet::rollout::{HookResult, HookStage};
 use crate::fleet::site::layout;
@@ -19,6 +22,30 @@ const MASKED_BYTES_MIN: usize = 4;
 
 /// Whether each service of one host has changed. `None` means that the host has not confirmed it.
 type Services<'a> = BTreeMap<&'a str, Option<bool>>;
+
+/// Fetches the results of the apply's own change, and of the hosts that have caught up with earlier ones.
+pub(super) async fn fetch_outcome(
+    session: &Session,
+    hooks: &AwaitedHooks,
+    change: Option<u64>,
+) -> Result<Vec<HookResult>, Exit> {
+    let explain = |error: RecordError| {
+        Exit::incomplete(format!(
+            "the site is applied, but its hosts cannot be listed: {error}"
+        ))
+    };
+
+    let mut outcome = Vec::new();
+    if let Some(id) = change {
+        outcome = hooks.fetch_results(session, id).await.map_err(explain)?;
+    }
+
+    let mut lagging = hooks.lagging.clone();
+    lagging.remove_applied(&outcome);
+    let caught_up = lagging.fetch_results(session, hooks).await;
+    outcome.extend(caught_up.map_err(explain)?);
+    Ok(outcome)
+}
 
 /// Prints a line for each host. Fails if the outcome lacks a reachable host on which the plan has an effect.
 pub(super) fn report_hosts(

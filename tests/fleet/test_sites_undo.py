@@ -28,6 +28,7 @@ def site(programs, processes):
 def fail_after_w1(site):
     printed = site.ctl("apply", ".", "--first", "w1", status=FAILED)
     assert "failed on w2" in printed and "was undone" in printed
+    return printed
 
 
 @pytest.mark.parametrize("stays", [False, True])
@@ -94,8 +95,9 @@ def test_an_undone_adoption_leaves_only_the_old_announcer(site, has_hook):
     w1.run("systemctl", "enable", "--now", "etcd-announce@web")
 
     site.write_service("web", {"/srv/web.conf": "one\n"}, restart="web", check=FAILS_ON_W2, files={OLD_ANNOUNCER: {"absent": True}})
-    fail_after_w1(site)
+    printed = fail_after_w1(site)
 
+    assert has_hook or "web.service still runs on w1" in printed
     assert "stopped etcd-announce@web" in site.processes.read_log("w1-hooks")
     wait_for(lambda: set(w1.list_units()) == {"web", "etcd-announce@web"}, "only the old announcer runs")
     assert w1.list_units()["web"] == pid
@@ -192,6 +194,10 @@ def test_a_new_service_without_files_starts_only_a_stopped_unit(site):
     assert site.apply()["w1"] == "changed"
     assert "web" in w1.list_units()
     assert w2.list_units()["web"] == pid
+
+    change = site.read_json("status", ".")["services"][0]["applied"]["change"]
+    assert "web.service still runs on w1, w2" in site.ctl("undo", str(change), "--force", "--wait")
+    assert "web" in w1.list_units() and "web" in w2.list_units()
 
 
 @pytest.mark.parametrize("remedy", ["stop", "check"])

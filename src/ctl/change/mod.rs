@@ -10,6 +10,7 @@ mod legacy_queue;
 mod legacy_wait;
 mod queue;
 mod report;
+mod running_units;
 mod site_undo;
 pub(super) mod undo;
 mod unused_hooks;

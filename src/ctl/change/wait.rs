@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::later_jobs::LaterJobs;
 use super::report::ChangeReport;
+use super::running_units::report_running_units;
 use super::whole_file::AppliedFile;
 use crate::api::Api;
 use crate::ctl::rollout::explain::{describe, to_line};
@@ -328,7 +329,8 @@ impl ChangeWait<'_> {
         self.report.add(field, &hosts, json)?;
 
         if followed.has_succeeded() {
-            return Ok(());
+            let results = &followed.progress.hooks;
+            return Box::pin(report_running_units(self.session, results, self.report)).await;
         }
         Err(Exit::incomplete(
             followed.explain(self.session, deadline).await,

@@ -301,7 +301,7 @@ impl<'a> SiteJob<'a> {
         }
 
         let outcome = Box::pin(results::fetch_outcome(session, hooks, change.id)).await?;
-        Box::pin(adoption::report_warnings(
+        Box::pin(adoption::report_modes(
             session,
             &self.site,
             comparison,

@@ -66,6 +66,7 @@ static FILES: &[File] = &[
     file!("hosts/panel.js", JAVASCRIPT),
     file!("hosts/rollouts.js", JAVASCRIPT),
     file!("hosts/services.js", JAVASCRIPT),
+    file!("hosts/steps.js", JAVASCRIPT),
     file!("hosts/view.js", JAVASCRIPT),
     file!("hosts/waits.js", JAVASCRIPT),
     file!("v3/api.js", JAVASCRIPT),

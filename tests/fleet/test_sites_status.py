@@ -23,7 +23,7 @@ BALANCER_ERROR = "[emerg] unexpected end of file in other.conf"
 
 # The error is out of sight at the top of its box. A restart or a reload empties the unit's file.
 CHECK = f"if grep -q bad /srv/shop; then seq -f %0150.0f 7; echo {ERROR}; seq 2; exit 1; fi"
-HEALTH = "test ! -s /run/units/shop.service"
+HEALTH = "test ! -s /run/units/shop.service && ! grep -q sick /srv/shop"
 BACKENDS = "{% for backend in backends('shop') %}{{ backend.name }} {% endfor %}"
 
 # Whether the first command is on the screen, and each marked error is within its box.
@@ -39,7 +39,8 @@ def fleet(programs, shared_processes):
     """w1 and w2 run `shop`, and lb runs its balancer `edge`. The member's port stands in for that of `shop`."""
     fleet = SiteFleet(programs, shared_processes)
     fleet.start_site(["w1", "w2", "lb"])
-    fleet.write_service("shop", {"/srv/shop": "first"}, restart="shop", port=fleet.member.port, check=CHECK, health=HEALTH)
+    settings = {"check": CHECK, "health": HEALTH, "health-timeout": 15}
+    fleet.write_service("shop", {"/srv/shop": "first"}, restart="shop", port=fleet.member.port, **settings)
     fleet.write_service("edge", {"/srv/edge.j2": BACKENDS}, reload="edge", check="! cat /run/fault 2>/dev/null")
     fleet.write_groups({"web": {"hosts": ["w1", "w2"], "services": ["shop"]}, "edge": {"hosts": ["lb"], "services": ["edge"]}})
 
@@ -174,6 +175,25 @@ def test_a_halt(site, page):
     states = re.findall(r"^shop \(site production\): w[12]: (.*)", printed, re.MULTILINE)
     assert states, printed
     assert "applied" not in states, printed
+
+
+def test_a_failed_health_check_has_that_name(site, page):
+    write_by_hand(site, "sick")
+    host = re.search(r"failed on (w.)", wait_for_status(site, "shop halted 2/2"))[1]
+    shown = site.ctl("host", "show", host)
+    assert "in the health check" in shown and "verify" not in shown, shown
+    wait_for(lambda: site.read_json("host", "show", host)["failures"][0]["step"] == "verify", "the JSON keeps the step")
+
+    wait_for(lambda: open_console(site, page), "the console opens on the services")
+    page.evaluate("location.hash = 'rollouts'")
+    page.wait_text("#hosts-table .halt", "in the health check", TIMEOUT)
+    assert "verify" not in page.text("#hosts-table")
+    page.evaluate("location.hash = 'services'")
+
+    write_by_hand(site, "first")
+    wait_for_status(site, "shop healthy 2/2", status=0)
+    shown = site.ctl("host", "show", host)
+    assert "in the health check" in shown and "verify" not in shown, shown
 
 
 def test_a_dead_backend(site, page):

@@ -7,6 +7,7 @@ import { createLines, createMark } from './elements.js';
 import { createItem, formatSeen } from './lists.js';
 import { createLog } from './log.js';
 import { describeHalt } from './rollouts.js';
+import { nameSteps } from './steps.js';
 
 /** @typedef {import('./api.js').Item} Item */
 
@@ -19,7 +20,7 @@ import { describeHalt } from './rollouts.js';
  */
 export function describeHost(host, rollouts, failures) {
   const own = rollouts.filter(({ hosts }) => hosts.some(({ name }) => name === host.name));
-  const halts = own.flatMap(({ halt }) => (halt ? [describeHalt(halt)] : []));
+  const halts = own.flatMap(({ halt, hook, key }) => (halt ? [describeHalt(halt, hook, key)] : []));
   const { enrolment, drain, certificateExpiry: expiry } = host;
   const absent = host.state === 'reporting' ? 'none' : 'unknown';
   const facts = [
@@ -41,7 +42,7 @@ export function describeHost(host, rollouts, failures) {
       element('div', {}, element('dt', {}, name), element('dd', {}, fact ?? 'unknown'))))),
     section('Problems', host.problems.map(({ level, text }) => createMark(level, text))),
     section('Hooks', describeHooks(host.hooks)),
-    ...(failures.length > 0 ? [section('Last failures', failures.map(describeFailure))] : []),
+    ...(failures.length > 0 ? [section('Last failures', failures.map((failure) => describeFailure(failure, host.hooks)))] : []),
     section('Rollouts', [...host.rollouts.map(describeItem), ...halts]),
     section('Services', host.services.map(describeItem)),
     section('Locks', host.locks.map(describeItem)),
@@ -49,12 +50,13 @@ export function describeHost(host, rollouts, failures) {
   ];
 }
 
-/** @param {import('./api.js').Failure} failure */
-function describeFailure({ hook, step, reason, time, output }) {
+/** @type {(failure: import('./api.js').Failure, hooks: Item[]) => HTMLElement} */
+function describeFailure({ hook, step, reason, time, output }, hooks) {
+  const key = hooks.find(({ name }) => name === hook)?.key;
   return element(
     'div',
     { class: 'failure' },
-    `${hook}: at ${formatTime(time * 1000)}, in the step ${step}: ${reason}`,
+    `${hook}: ${nameSteps(`at ${formatTime(time * 1000)}, in the step ${step}: ${reason}`, hook, key)}`,
     output && createLog(output),
   );
 }
@@ -78,5 +80,6 @@ function describeHooks(hooks) {
 /** @param {Item} item */
 function describeItem(item) {
   const subject = [item.key, item.index && `index ${item.index}`].filter(Boolean).join(', ');
-  return element('div', {}, createItem(item), ...[item.detail, subject].filter(Boolean).map((text) => element('p', { class: 'hint' }, text)));
+  const detail = nameSteps(item.detail, item.name, item.key);
+  return element('div', {}, createItem(item), ...[detail, subject].filter(Boolean).map((text) => element('p', { class: 'hint' }, text)));
 }

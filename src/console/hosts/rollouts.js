@@ -9,6 +9,7 @@ import { fromText } from '../v3/bytes.js';
 import { toHash as toV3Hash } from '../v3/place.js';
 import { createLines, createMark } from './elements.js';
 import { createLog } from './log.js';
+import { nameSteps } from './steps.js';
 import { createAdvice, describeFault, describeWait, listFleetGroups } from './waits.js';
 
 /**
@@ -55,7 +56,8 @@ function createGroup({ api, key, hook, atOnce, halt, pausedAt, hosts, change }, 
     let level = phase === 'applied' && !isBehind ? 'ok' : 'unknown';
     if (FAILURES.includes(phase) || blocker?.isStuck || serviceFault?.isFinal) level = 'problem';
     else if (doubt || serviceFault) level = 'warning';
-    return { host: name, level, cells: [words.filter(Boolean).join(', '), createLines(listDetails(host, files, byName))] };
+    const details = listDetails(host, files, byName).map((line) => (typeof line === 'string' ? nameSteps(line, hook, key) : line));
+    return { host: name, level, cells: [words.filter(Boolean).join(', '), createLines(details)] };
   });
   const applied = hosts.filter((host) => host.phase === 'applied' && host.state === latest && !host.waitsFor && !host.serviceFault).length;
   const href = api === 'v3' ? toV3Hash({ list: 'keys', prefix: fromText(key) }) : toTreeHash(key, false);
@@ -65,7 +67,7 @@ function createGroup({ api, key, hook, atOnce, halt, pausedAt, hosts, change }, 
     element('a', { href, class: 'code' }, key),
     `, ${formatCount(atOnce)} at once: applied on ${formatCount(applied)} of ${formatPlural(hosts.length, 'host')}`,
     pausedAt ? element('p', {}, createMark('warning', `Paused since ${formatTime(pausedAt * 1000)}, until "etcdctl rollout unpause".`)) : null,
-    halt && describeHalt(halt),
+    halt && describeHalt(halt, hook, key),
     files.length > 1 ? element('p', {}, createMark('warning', 'The hook files of its hosts differ.')) : null,
     change ? showChange(change, Boolean(halt)) : null,
   ];
@@ -75,15 +77,17 @@ function createGroup({ api, key, hook, atOnce, halt, pausedAt, hosts, change }, 
 /**
  * Creates the explanation of a halt.
  * @param {import('./api.js').Halt} halt
+ * @param {string} hook
+ * @param {string} key
  * @returns {HTMLElement}
  */
-export function describeHalt({ host, index, state, reason, time, step, output, isOutputWithheld, suspects, isUndoFutile, resumeCommand }) {
+export function describeHalt({ host, index, state, reason, time, step, output, isOutputWithheld, suspects, isUndoFutile, resumeCommand }, hook, key) {
   const when = time ? formatTime(time * 1000) : `index ${index}`;
   const changes = (suspects ?? []).flatMap((suspect) => (suspect.kind === 'change' ? [Number(suspect.id)] : []));
   return element(
     'div',
     { class: 'halt' },
-    createMark('problem', `Halted by ${host} at ${when}${step ? `, in the step ${step}` : ''}: ${reason}`),
+    createMark('problem', nameSteps(`Halted by ${host} at ${when}${step ? `, in the step ${step}` : ''}: ${reason}`, hook, key)),
     output && createLog(output),
     isOutputWithheld || !state ? element('p', { class: 'hint' }, OUTPUT_WITHHELD) : null,
     suspects?.length ? element('p', {}, `Suspects: ${describeSuspects(suspects)}`) : null,

@@ -18,8 +18,10 @@ use super::{Exit, GlobalOptions, args};
 use crate::agent::backups::BackupStatus;
 use crate::agent::hook::status::{self, Statuses};
 use crate::client::{FleetError, report};
-use crate::fleet::report::view::View;
+use crate::fleet::report::view::{Host, View};
 use crate::fleet::report::{Items, Push, is_valid_name};
+use crate::fleet::site::layout;
+use crate::fleet::site_names::name_steps;
 use crate::host::stderr;
 
 /// The seconds for which the daemon trusts the result of `host report`: three runs of its timer, with room for delays.
@@ -74,7 +76,7 @@ pub(super) async fn show(session: &Session, name: &str) -> Result<bool, Exit> {
     let Some(host) = view.host(name) else {
         return Ok(false);
     };
-    let (mut text, mut json) = (print::format_host(host), json!(host));
+    let (mut text, mut json) = (print::format_host(&name_health_checks(host)), json!(host));
 
     // Unlike the reports, the records need a quorum.
     let mut halts = Vec::new();
@@ -94,7 +96,10 @@ pub(super) async fn show(session: &Session, name: &str) -> Result<bool, Exit> {
 
     let failures = read_failures(session, name).await.unwrap_or_default();
     for failure in &failures {
-        let lines = format_failure(session, failure);
+        let mut lines = format_failure(session, failure);
+        if is_site_service(host, &failure.hook) {
+            lines[0] = name_steps(&lines[0]);
+        }
         let output = lines[1..].join("\n  ");
 
         // The explanation of a halt may quote the same output.
@@ -112,6 +117,33 @@ pub(super) async fn show(session: &Session, name: &str) -> Result<bool, Exit> {
 
     session.output.print_result(&text, &json)?;
     Ok(true)
+}
+
+/// Returns a copy of `host` in which the texts about a site's services have that site's names for steps.
+fn name_health_checks(host: &Host) -> Host {
+    let mut named = host.clone();
+    for item in named.items.hooks.iter_mut().chain(&mut named.rollouts) {
+        if is_site_service(host, &item.name) {
+            item.detail = name_steps(&item.detail);
+        }
+    }
+
+    // The problem of an item begins with its kind and its name.
+    for problem in &mut named.problems {
+        let name = problem.text.split([' ', ':']).nth(1);
+        if name.is_some_and(|name| is_site_service(host, name)) {
+            problem.text = name_steps(&problem.text);
+        }
+    }
+    named
+}
+
+fn is_site_service(host: &Host, hook: &str) -> bool {
+    let mut items = host.items.hooks.iter().chain(&host.rollouts);
+    items.any(|item| {
+        let service = layout::parse_service_prefix(item.key_or_name());
+        item.name == hook && service.is_some_and(|(_, service)| service == hook)
+    })
 }
 
 /// Returns the name of a host as a part of a path.

@@ -354,6 +354,7 @@ impl Attempt {
             // Ignore an error, because `Guard::run` retries the save.
             let _ = self.save_good_files().await;
         }
+        self.forget_other_switches();
         self.record.end_command();
     }
 

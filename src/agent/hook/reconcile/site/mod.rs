@@ -4,6 +4,7 @@
 //! - `overwrite` protects the files that no hook has written, and `replaceable` has the exceptions.
 //! - `modes` applies `default-mode`.
 //! - `preflight` refuses a unit that cannot start.
+//! - `switch` reverses a failed switch to another unit.
 //! - `passed` records a successful change.
 //!
 //! A *balancer* is a hook whose templates list instances. Its edits take turns, and are rendered
@@ -28,3 +29,4 @@ mod passed;
 mod preflight;
 mod rebuild;
 pub(super) mod replaceable;
+mod switch;

@@ -14,6 +14,8 @@ impl Attempt {
             return;
         }
 
+        self.forget_other_switches();
+
         let has_other_history =
             index < self.record.index || self.record.cluster != self.client.cluster_id();
         let site = &mut self.record.site;

@@ -29,6 +29,20 @@ pub(crate) struct SiteRecord {
     /// The state of the unit before the service's first change, to which an undo must return.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unit_before: Option<UnitBaseline>,
+    /// The units to which edits have switched the service, and how to reverse each switch.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) reversals: BTreeMap<String, UnitReversal>,
+}
+
+/// The action that returns a unit to the state in which a switch has found it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum UnitReversal {
+    /// Stops and disables the unit.
+    Disable,
+    Stop,
+    Restart,
+    Reload,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,7 +81,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_read_and_written_whole() {
-        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy"}"#;
+        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","reversals":{"nginx.service":"disable"}}"#;
         let record: SiteRecord = serde_json::from_str(stored).expect("a record");
         assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
 

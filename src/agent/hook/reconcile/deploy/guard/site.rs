@@ -59,6 +59,7 @@ impl Guard {
             self.refresh_edit().await?;
             self.refuse_overwrite(step).await?;
             Box::pin(self.attempt.note_unit_baseline()).await?;
+            Box::pin(self.attempt.note_switch()).await?;
         }
         Ok(())
     }

@@ -221,6 +221,11 @@ impl Guard {
 
     async fn activate(&mut self, trial: &mut Trial, work: &mut Work) -> Result<(), ApplyError> {
         let activation = work.activation.as_mut().expect("the turn has begun");
+        if !trial.terms.is_resumed && self.attempt.record.is_command_pending {
+            let index = self.prepared.as_ref().map_or(0, |prepared| prepared.index);
+            Box::pin(self.attempt.reverse_switches(index)).await?;
+        }
+
         let result = self.attempt.activate(activation).await;
         trial.findings.is_after_command = activation.is_after_command();
         trial.findings.durations = activation.durations;

@@ -106,3 +106,10 @@ impl Assignments {
         Some(parsed)
     }
 }
+
+/// Returns whether the sandbox of the packaged hook service makes `path` read-only.
+pub(crate) fn is_sandboxed(path: &str) -> bool {
+    const READ_ONLY: [&str; 6] = ["/usr/", "/boot/", "/efi/", "/bin/", "/sbin/", "/lib/"];
+
+    READ_ONLY.iter().any(|prefix| path.starts_with(prefix)) && !path.starts_with("/usr/local/")
+}

@@ -9,6 +9,7 @@ use super::diagnostic::Diagnostic;
 use super::paths::Content;
 use super::service::Service;
 use super::spelling::count_mentions;
+use crate::fleet::site::is_sandboxed;
 
 /// A host's report of a failed change.
 pub(crate) struct HostFailure<'a> {
@@ -256,8 +257,9 @@ impl PathOrigin {
 /// Returns whether a write has failed for a reason that no line of the site has caused.
 fn is_disk_fault(reason: &str) -> bool {
     // The hook service's sandbox makes these paths read-only, so there the site's path is the cause.
-    let is_below = |directory: &str| reason.contains(&format!("cannot write {directory}/"));
-    let is_protected = is_below("/boot") || (is_below("/usr") && !is_below("/usr/local"));
+    let is_protected = reason
+        .split_once("cannot write ")
+        .is_some_and(|(_, path)| is_sandboxed(path));
 
     // Compare the numbers, because the texts depend on the host's C library.
     let has_error = |errno: Errno| reason.contains(&format!("(os error {})", errno as i32));

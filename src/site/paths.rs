@@ -6,12 +6,10 @@ use super::diagnostic::{Findings, find_line};
 use super::document::{Document, read_pairs};
 use super::settings::{Kind, is_path};
 use super::sources::{SourceFile, Sources, find_invalid_line, is_leftover};
+use crate::fleet::site::is_sandboxed;
 use crate::util::user_file::BOM;
 use crate::yaml::node::Node;
 use crate::yaml::report::suggestion;
-
-/// The directories that the hook service's sandbox makes read-only, except for `/usr/local`.
-const READ_ONLY: [&str; 6] = ["/usr/", "/boot/", "/efi/", "/bin/", "/sbin/", "/lib/"];
 
 /// The paths of a service, by absolute path on the host.
 pub(super) type Paths<'s> = BTreeMap<String, ManagedPath<'s>>;
@@ -62,9 +60,7 @@ pub(super) fn read_paths<'s>(
     }
 
     for (dest, path) in &paths {
-        if READ_ONLY.iter().any(|prefix| dest.starts_with(prefix))
-            && !dest.starts_with("/usr/local/")
-        {
+        if is_sandboxed(dest) {
             let message = format!(
                 "{dest} is read-only for etcd-hooks.service, unless a drop-in sets ReadWritePaths; use /etc, /opt or /usr/local"
             );

@@ -6,9 +6,11 @@ use std::path::Path;
 
 use nix::unistd::{AccessFlags, access};
 
-use super::output::explain;
+use super::output::{Content, explain};
 use super::plan::StatePlan;
+use super::storage::record::RenderRecord;
 use crate::agent::hook::schema::path_item::PathKind;
+use crate::fleet::site::is_sandboxed;
 
 /// Returns a warning for each place in which the hook could not replace its files.
 pub(super) fn list_warnings(plan: &StatePlan) -> Vec<String> {
@@ -34,6 +36,22 @@ pub(super) fn list_warnings(plan: &StatePlan) -> Vec<String> {
         }
     }
     warnings.into_values().collect()
+}
+
+/// Returns whether a file that the hook has applied, or its state file, is now on a read-only filesystem.
+pub(super) fn has_become_read_only(plan: &StatePlan, record: &RenderRecord) -> bool {
+    // These paths may never have needed a write.
+    let unwritten = [Content::Absent.to_digest(), Content::Directory.to_digest()];
+    let has_read_only_file = record.files.iter().any(|(dest, digest)| {
+        // The hook may have adopted a file that its sandbox has never let it write.
+        let was_writable = !unwritten.contains(digest) && !is_sandboxed(&dest.to_string_lossy());
+        was_writable && is_read_only(dest)
+    });
+    has_read_only_file || is_read_only(&plan.state)
+}
+
+pub(super) fn is_read_only(dest: &Path) -> bool {
+    find_obstacle(dest).is_some_and(|(_, error)| error.kind() == io::ErrorKind::ReadOnlyFilesystem)
 }
 
 /// Returns the path that prevents a replacement of `dest`, and the system's error.

@@ -15,6 +15,7 @@ use crate::agent::hook::reconcile::storage::drift::is_left_alone;
 use crate::agent::hook::reconcile::storage::owned::{OwnedPaths, Removals};
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
 use crate::agent::hook::reconcile::storage::unchecked::{locate_old, restore_old_files};
+use crate::agent::hook::reconcile::writable::is_read_only;
 
 /// The staged changes that make the disk match a hook's wanted paths.
 #[derive(Default)]
@@ -94,6 +95,10 @@ pub(crate) fn stage(
 
         let new = staging.add(&path)?;
         check_replacement(plan, &owned, new, &staged.digests).map_err(|error| new.error(error))?;
+        // Staging a removal writes nothing, so it would fail only once the change has begun.
+        if plan.hook.site.is_some() && path.content == Content::Absent && is_read_only(&path.dest) {
+            return Err(new.error(io::Error::from(nix::Error::EROFS)));
+        }
         if let Some(copy) = copies.get(&path.dest) {
             // A staged file inherits its ACL from the present file, so use the exact copy instead.
             new.copy_from(copy).map_err(|error| new.error(error))?;

@@ -76,6 +76,10 @@ impl WriteError {
         atomic_file::is_full(&self.error)
     }
 
+    pub(super) fn has_errno(&self, errno: nix::Error) -> bool {
+        self.error.raw_os_error() == Some(errno as i32)
+    }
+
     pub(super) fn reading(path: &Path, error: io::Error) -> Self {
         Self {
             verb: "read",

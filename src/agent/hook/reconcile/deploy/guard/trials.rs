@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use super::{Guard, Passed};
 use crate::agent::hook::reconcile::deploy::apply::ApplyError;
+use crate::agent::hook::reconcile::writable::has_become_read_only;
 use crate::agent::hook::status;
 use crate::agent::rollout::Outcome;
 use crate::agent::rollout::deployer::{Fault, FaultKind, Trial, TrialKind, end_attempt};
@@ -86,6 +87,10 @@ impl Guard {
             return fault;
         }
 
+        if self.attempt.plan.hook.site.is_some() && self.is_of_broken_disk(error) {
+            fault.kind = FaultKind::Disk;
+        }
+
         if fault.kind != FaultKind::Postponed {
             if self.attempt.plan.stops && fault.kind != FaultKind::MissingKeys {
                 self.code = Some(error.code());
@@ -100,6 +105,17 @@ impl Guard {
             self.attempt.record.services.clear();
         }
         fault
+    }
+
+    /// Returns whether a fault of this host's disk explains `error`, so that the change may be good.
+    fn is_of_broken_disk(&self, error: &ApplyError) -> bool {
+        let is_read_only = || has_become_read_only(&self.attempt.plan, &self.attempt.record);
+
+        if let ApplyError::Write(error) = error {
+            return error.has_errno(nix::Error::EIO)
+                || error.has_errno(nix::Error::EROFS) && is_read_only();
+        }
+        matches!(error, ApplyError::PrepareCommand(_)) && is_read_only()
     }
 
     async fn roll_back(&mut self, trial: &mut Trial) {

@@ -54,6 +54,14 @@ impl MockManager {
         }
     }
 
+    /// Discards every message that has been sent so far.
+    fn discard_pending(&mut self) {
+        self.socket.set_nonblocking(true).expect("a mode");
+        while self.socket.recv(&mut [0; 4096]).is_ok() {}
+        self.socket.set_nonblocking(false).expect("a mode");
+        self.received.clear();
+    }
+
     fn receive(&mut self, start: &str, cluster: &Cluster) -> String {
         let received = self.receive_within(start, TIMEOUT);
         received.unwrap_or_else(|| panic!("no {start}:\n{}", cluster.members[0].log()))
@@ -124,10 +132,7 @@ fn it_waits_for_a_leader_if_configured() {
     cluster.members[0].kill();
     cluster.members[1].kill();
     // Drop the messages of the killed process.
-    while manager
-        .receive_within("", Duration::from_millis(10))
-        .is_some()
-    {}
+    manager.discard_pending();
     manager.start(&mut cluster, 0, &often);
     let waits = manager.receive("STATUS=no leader among 2", &cluster);
     assert!(waits.ends_with(", waiting for a leader"), "{waits}");
@@ -147,19 +152,24 @@ fn a_stuck_disk_stops_the_keep_alives() {
     manager.start(&mut cluster, 0, &["WATCHDOG_USEC=900000"]);
     manager.receive("READY=1", &cluster);
     manager.receive("WATCHDOG=1", &cluster);
+
     let tracer = crate::sync::slow_down(&cluster.members[0], 10 * TIMEOUT);
     let client = cluster.members[0].client;
     std::thread::spawn(move || {
         crate::http::request(client, "PUT", "/v2/keys/stuck", "value=1", TIMEOUT)
     });
-    cluster.wait_for(0, |member| {
-        member.log().contains("a write to disk has not completed")
-    });
-    // Drop the messages that were sent before.
-    while manager
-        .receive_within("WATCHDOG=1", Duration::from_millis(10))
-        .is_some()
-    {}
+    cluster.wait_for(0, |_| tracer.has_delayed_a_sync());
+
+    // An earlier write that was merely slow causes the same error, and its last check may not be
+    // logged yet. So only the second error from now on is certain to be about the stuck write.
+    let count_errors = || {
+        let log = cluster.members[0].log();
+        log.matches("a write to disk has not completed").count()
+    };
+    let earlier_errors = count_errors();
+    cluster.wait_for(0, |_| count_errors() >= earlier_errors + 2);
+
+    manager.discard_pending();
     let later = manager.receive_within("WATCHDOG=1", Duration::from_millis(1500));
     assert_eq!(later, None, "{}", cluster.members[0].log());
     drop(tracer);

@@ -5,6 +5,8 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use tempfile::NamedTempFile;
+
 use crate::cluster::{Cluster, Member};
 
 /// Added duration of each sync.
@@ -87,29 +89,43 @@ fn slow(member: &mut Member) {
 }
 
 /// Delays the syncs of a running member until it is dropped.
-pub struct Tracer(Child);
+pub struct Tracer {
+    process: Child,
+    trace: NamedTempFile,
+}
+
+impl Tracer {
+    /// Returns whether the member has entered a delayed sync.
+    pub fn has_delayed_a_sync(&self) -> bool {
+        let trace = std::fs::read_to_string(&self.trace).expect("the trace");
+        trace.contains("sync(")
+    }
+}
 
 impl Drop for Tracer {
     fn drop(&mut self) {
         // It exits with the daemon.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.process.kill();
+        let _ = self.process.wait();
     }
 }
 
 /// Delay each sync of a running member by `delay`, from now on.
 pub fn slow_down(member: &Member, delay: Duration) -> Tracer {
     let inject = format!("inject=fdatasync,fsync:delay_enter={}", delay.as_micros());
-    let mut tracer = Command::new("strace")
-        .args(["-f", "-o", "/dev/null", "-e", "trace=fdatasync,fsync", "-e"])
+    let trace = NamedTempFile::new().expect("a file");
+    let mut process = Command::new("strace")
+        .arg("-o")
+        .arg(trace.path())
+        .args(["-f", "-e", "trace=fdatasync,fsync", "-e"])
         .args([&inject, "-p", &member.pid().to_string()])
         .stderr(Stdio::piped())
         .spawn()
         .expect("strace starts");
     // It prints a line once it is attached to all threads.
-    let mut said = BufReader::new(tracer.stderr.take().expect("piped"));
+    let mut said = BufReader::new(process.stderr.take().expect("piped"));
     let mut line = String::new();
     said.read_line(&mut line).expect("a line");
     assert!(line.contains("attached"), "{line}");
-    Tracer(tracer)
+    Tracer { process, trace }
 }

@@ -11,8 +11,9 @@ use std::process::Command;
 use super::drop_ins::{UNIT_PATHS, find_files};
 use super::environment::{Directive, parse_directives};
 
-/// The prefixes of directives that run something else first, skip the start, or alter the service's file system.
-const OPAQUE_DIRECTIVES: [&str; 17] = [
+/// The prefixes of directives that run or await something else first, skip the start, or alter the service's file system.
+const OPAQUE_DIRECTIVES: [&str; 18] = [
+    "After",
     "Alias",
     "Also",
     "Bind",
@@ -30,6 +31,14 @@ const OPAQUE_DIRECTIVES: [&str; 17] = [
     "TemporaryFileSystem",
     "Upholds",
     "Wants",
+];
+
+/// The common dependencies that create neither files nor users for a service.
+const PASSIVE_TARGETS: [&str; 4] = [
+    "network-online.target",
+    "network.target",
+    "nss-lookup.target",
+    "syslog.target",
 ];
 
 /// The directories that are volatile, or that a sandbox may hide from this process.
@@ -147,11 +156,9 @@ fn read_effective(root: &Path, unit: &str) -> Option<Vec<(PathBuf, Directive)>> 
 }
 
 fn is_opaque(directive: &Directive) -> bool {
-    let is_network = matches!(
-        directive.value.as_str(),
-        "network.target" | "network-online.target"
-    );
-    !is_network
+    let mut words = directive.value.split_ascii_whitespace();
+    let is_passive = words.all(|unit| PASSIVE_TARGETS.contains(&unit));
+    !is_passive
         && OPAQUE_DIRECTIVES
             .iter()
             .any(|prefix| directive.name.starts_with(prefix))
@@ -291,6 +298,7 @@ mod tests {
         for lines in [
             "# A comment\nExecStart=/opt/web \\\n  --port $PORT",
             "\nExecStart=/opt/text",
+            "\nExecStart=/opt/web\n[Unit]\nAfter=syslog.target network.target",
             "ExecStart=web\nUser=no-such-user",
             "ExecStart=web\nGroup=no-such-group",
             "ExecStart=web\nEnvironmentFile=/etc/web\nEnvironmentFile=/opt/text",
@@ -309,6 +317,7 @@ mod tests {
             "ExecStart=/opt/web\nExecStartPre=install-web",
             "ExecStart=/opt/web\nRootDirectory=/srv",
             "ExecStart=/opt/web\n[Unit]\nRequires=install.service",
+            "ExecStart=/opt/web\n[Unit]\nAfter=network.target cloud-final.service",
             "ExecStart=install-web\nExecStart=/opt/web",
             "ExecStart=web\nUser=no-such-user\nDynamicUser=yes",
             "ExecStart=web\nUser=54321",

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::diagnostic::Findings;
 use super::settings::{Kind, Setting, Shape, has_template};
 use super::sources::Sources;
-use super::syntax::find_missing_colon;
+use super::syntax::{find_missing_colon, find_open_bracket};
 use crate::yaml::node::{Node, Value, key_without_space, missing_space};
 use crate::yaml::read::ScalarTags;
 use crate::yaml::report::{quoted, suggestion};
@@ -41,6 +41,13 @@ impl Document {
                         file,
                         line,
                         "expected `name: value`, with a space after the colon",
+                    );
+                }
+                if let Some(line) = find_open_bracket(&text, error.position.line, &error.cause) {
+                    return findings.reject(
+                        file,
+                        line,
+                        "a bracket is not closed; add its `}` or `]`",
                     );
                 }
                 return findings.reject(file, error.position.line, error.cause);

@@ -6,10 +6,18 @@ use nix::errno::Errno;
 
 use super::content::strip_unit_directory;
 use super::diagnostic::Diagnostic;
+use super::nginx::{find_missing_semicolon, find_unclosed_block};
 use super::paths::Content;
 use super::service::Service;
 use super::spelling::count_mentions;
 use crate::fleet::site::is_sandboxed;
+
+/// The exit statuses with which systemd reports that it cannot apply a directive: systemd.exec(5).
+const SETUP_FAILURES: [(&str, &str); 3] = [
+    ("200/CHDIR", "WorkingDirectory="),
+    ("216/GROUP", "Group="),
+    ("217/USER", "User="),
+];
 
 /// A host's report of a failed change.
 pub(crate) struct HostFailure<'a> {
@@ -164,6 +172,14 @@ impl Origins {
         if may_lack_environment && let Some(line) = unit.find_line(needs_other_file) {
             return Some(line);
         }
+
+        for (status, directive) in SETUP_FAILURES {
+            if output.contains(status)
+                && let Some(line) = unit.find_line(|line| line.starts_with(directive))
+            {
+                return Some(line);
+            }
+        }
         unit.find_line(|line| line.starts_with("ExecStart="))
     }
 
@@ -216,9 +232,19 @@ impl PathOrigin {
             message += &format!(":{number}");
             let place = format!("{dest}:{number}");
             let complaint = details.lines().find(|text| text.contains(&place));
-            if let Some(found) = self.find_source_line(number, complaint.unwrap_or_default(), diff)
-            {
+            let complaint = complaint.unwrap_or_default();
+            let is_from_nginx = complaint.contains("[emerg]");
+
+            if is_from_nginx && let Some(block) = find_unclosed_block(&self.text, complaint) {
+                line = block;
+                message += "; this block seems to lack its `}`";
+            } else if let Some(found) = self.find_source_line(number, complaint, diff) {
                 line = found;
+                if is_from_nginx && let Some(directive) = find_missing_semicolon(&self.text, found)
+                {
+                    line = directive;
+                    message += "; this line seems to lack its `;`";
+                }
             } else {
                 message += "; see that line with etcdctl render";
             }

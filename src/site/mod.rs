@@ -17,6 +17,7 @@ mod foreign;
 mod hook;
 mod inventory;
 mod load;
+mod nginx;
 mod paths;
 pub(crate) mod plan;
 mod resolve;

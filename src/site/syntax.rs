@@ -35,6 +35,27 @@ pub(super) fn find_missing_colon(text: &str, error_line: usize) -> Option<usize>
     (is_setting && !has_colon).then_some(error_line - 1)
 }
 
+/// Returns the line that lacks a closing `}` or `]`. The YAML parser fails only at the next setting.
+pub(super) fn find_open_bracket(text: &str, error_line: usize, cause: &str) -> Option<usize> {
+    let (_, context) = cause.split_once("while parsing a flow ")?;
+    let (_, position) = context.split_once(" at line ")?;
+    let start: usize = position.split(' ').next()?.parse().ok()?;
+    let opening = text.lines().nth(start.checked_sub(1)?)?;
+    let failed = text
+        .lines()
+        .nth(error_line.checked_sub(1)?)
+        .unwrap_or_default();
+
+    // In a collection that is meant to span lines, the parser's line is the better one.
+    let measure_indentation = |line: &str| line.len() - line.trim_start().len();
+    let is_continued = opening.trim_end().ends_with(['{', '[', ','])
+        || measure_indentation(failed) > measure_indentation(opening);
+    if start >= error_line || is_continued {
+        return None;
+    }
+    Some(start)
+}
+
 /// Returns the line and the name of the innermost statement that lacks its end.
 fn find_open_block(text: &str) -> Option<(usize, &str)> {
     let mut open: Vec<(usize, &str)> = Vec::new();

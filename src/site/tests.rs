@@ -377,8 +377,7 @@ fn a_fault_of_the_disk_has_no_line() {
 #[test]
 fn a_failed_start_has_the_line_of_its_directive() {
     let file = "services/shop/files/etc/systemd/system/shop.service";
-    let unit =
-        "[Service]\nEnvironmentFile=-/etc/a\nEnvironmentFile=/etc/b\n#ExecStart=/a\nExecStart=/b\n";
+    let unit = "[Service]\nEnvironmentFile=-/etc/a\nEnvironmentFile=/etc/b\n#ExecStart=/a\nExecStart=/b\nUser=a\n";
     let compiled = compile_example(&[(file, unit)]);
 
     for (output, line) in [
@@ -387,6 +386,7 @@ fn a_failed_start_has_the_line_of_its_directive() {
             3,
         ),
         ("shop.service: Failed with result 'exit-code'.", 5),
+        ("Main process exited, code=exited, status=217/USER", 6),
     ] {
         let failure = HostFailure {
             host: "h2",

@@ -34,6 +34,7 @@ EDITS = {
         ("  edge:", "  - edge:"), ("vars:", "variables:"), ("version: ", "version="), ("version: ", "version:"),
         ("1.3.0", ""), ("1.3.0", "0640"), ("1.3.0", "{{ release }}"), ("1.3.0", "“1.3.0”"),
         ("1.3.0", "1, version: 2"), ("services: [edge]", "vars: {services: [edge]}"),
+        ("1.3.0}}", "1.3.0"), ("10.0.0.3}", "10.0.0.3"), ("[edge]}", "[edge"),
     ],
     SHOP: [
         ("prepare", "install"), ("python3", "shop=$version"), ("python3", "{{ package }}"), ("python3", "{{ version }"),

@@ -23,7 +23,7 @@ CONFLICT = "<<<<<<< HEAD\n  db: {hosts: [h2]}\n=======\n  db: {hosts: [h3]}\n>>>
 # The file, its text, the replacement, and a pattern for the places at which a user could correct the mistake.
 EDITS = {
     "tab": (SITE, "  web:", "\tweb:", f"{SITE}:4"),
-    "missing brace": (SITE, "1.3.0}}", "1.3.0}", f"{SITE}:[45]"),
+    "missing brace": (SITE, "1.3.0}}", "1.3.0}", f"{SITE}:4"),
     "singular setting": (SITE, "services: [shop]", "service: [shop]", f"{SITE}:4"),
     "misspelled service": (SITE, "[shop]", "[shpo]", f"{SITE}:4"),
     "unquoted version": (SITE, "1.3.0", "1.10", f"{SITE}:4"),
@@ -145,7 +145,8 @@ def test_a_complaint_of_nginx_has_the_line_of_the_template(site):
 
     site.write_service("edge", {}, check="nginx -t -e stderr -c /srv/nginx.conf")
     for rest, line in [
-        ("gzip on\n}\n", 8),
+        ("gzip on\n}\n", 7),
+        ("  server {\n    gzip on;\n}\n", 7),
         ("gzip on;\n", 7),
         ("server {\nssl_certificate a.crt;\nssl_certificate_key a.key;\n}\n}\n", 8),
     ]:

@@ -77,7 +77,9 @@ impl WriteError {
     }
 
     pub(super) fn has_errno(&self, errno: nix::Error) -> bool {
-        self.error.raw_os_error() == Some(errno as i32)
+        // Compare the texts, because the error of a temporary file has no `raw_os_error`.
+        let text = io::Error::from(errno).to_string();
+        self.error.to_string().starts_with(&text)
     }
 
     pub(super) fn reading(path: &Path, error: io::Error) -> Self {

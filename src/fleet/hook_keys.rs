@@ -32,6 +32,12 @@ pub(crate) struct HookKeys {
     pub(crate) keys: Vec<HookKey>,
 }
 
+impl HookKeys {
+    pub(crate) fn has_hook(&self, name: &str) -> bool {
+        self.keys.iter().any(|hook| to_hook_name(&hook.key) == name)
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HookKey {
     pub(crate) key: String,

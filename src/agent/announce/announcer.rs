@@ -10,7 +10,6 @@ use futures_util::future::LocalBoxFuture;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::SECOND;
 use super::claim::{Action, Claim, Found, StorePosition};
 use super::health::{Health, Reason};
 use super::keyspace::{AnnounceFailure, Entry, Keyspace};
@@ -18,6 +17,7 @@ use super::lease_watch::LeaseWatch;
 use super::settling::{Settling, Transition};
 use super::sharing::SharedRenewal;
 use super::status::AnnouncerStatus;
+use super::{SECOND, assignment};
 use crate::agent::drain::{DrainWatch, HostState};
 use crate::client::{Client, v3};
 use crate::fleet::report::{ANNOUNCED, CUT_OFF, DRAINED, Level, STOPPING, WITHDRAWN};
@@ -107,6 +107,9 @@ pub(super) struct Announcer<'a, 'c, K> {
     /// key, because even a write that seems to fail may take effect. Cleared when the key is
     /// withdrawn.
     may_be_listed: bool,
+    /// Whether this host may have been away, because the announcer is new or its key has expired.
+    /// A withdrawal does not set it, so that an instance can return if its retirement has to wait.
+    may_be_reassigned: bool,
     /// Whether the current cluster outage has already been reported, so that it is logged only
     /// once.
     is_waiting: bool,
@@ -124,6 +127,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
             removal: None,
             next_reaction: Instant::now(),
             may_be_listed: false,
+            may_be_reassigned: true,
             is_waiting: false,
         }
     }
@@ -330,11 +334,15 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
                     "{key} has expired or was changed; writing it again"
                 ));
                 self.claim = Claim::default();
+                self.may_be_reassigned = true;
             }
 
             // Restart the watch for the key's removal. If the key vanished in a restore from
             // backup, the old watch's index is no longer valid.
             self.removal = None;
+            if self.may_be_reassigned {
+                self.check_assignment(keyspace).await?;
+            }
             self.check_drain(keyspace).await?;
             // Check again whether a hook has suspended the service's announcement. A hook may have
             // begun its turn while the requests above were in flight.
@@ -344,6 +352,7 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
 
             self.may_be_listed = true;
             keyspace.write().await?;
+            self.may_be_reassigned = false;
             self.parts
                 .settling
                 .begin(Transition::Return, keyspace.changed_at());
@@ -358,6 +367,23 @@ impl<'a, 'c, K: Keyspace<'a> + 'a> Announcer<'a, 'c, K> {
         self.removal
             .get_or_insert_with(|| Box::pin(keyspace.removal()));
         Ok(())
+    }
+
+    /// Fails if a site has taken the service from this host, or if the cluster is unreachable.
+    async fn check_assignment(&self, keyspace: &mut K) -> Result<(), AnnounceFailure> {
+        let AnnouncerParts { client, entry, .. } = self.parts;
+        let checked = assignment::check(client, entry).await;
+        if !matches!(checked, Err(AnnounceFailure::Unavailable(_))) {
+            return checked;
+        }
+
+        // If the cluster serves the key, ask only once more. A fault of the check alone must not
+        // keep every instance out of its balancers.
+        keyspace.read().await?;
+        match assignment::check(client, entry).await {
+            Err(AnnounceFailure::Unavailable(_)) => Ok(()),
+            checked => checked,
+        }
     }
 
     /// Fails unless the host is known to be active (not drained). Falls back to the last known

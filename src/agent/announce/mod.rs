@@ -3,6 +3,7 @@
 //!
 //! - `check` runs the health check.
 //! - `announcer` writes or removes the key accordingly, through `v2` or `v3`.
+//! - `assignment` refuses the key of a service that a site has taken from this host.
 //! - `sharing` renews the key in one batch with the host's other keys.
 //! - `settling` waits until the hooks that read the key have applied each change.
 //! - `status` reports the announcer's state.
@@ -19,6 +20,7 @@
 //! - `claim` decides whether to write, renew or remove the key.
 
 mod announcer;
+mod assignment;
 mod check;
 mod claim;
 pub(crate) mod health;

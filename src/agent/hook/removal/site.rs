@@ -12,7 +12,6 @@ use crate::agent::hook::notify::Notify;
 use crate::agent::hook::reconcile::{StatePlan, follow_while_leaving};
 use crate::agent::hook::shutdown::Stage;
 use crate::client::{Client, HookKeysError};
-use crate::fleet::hook_keys::to_hook_name;
 use crate::fleet::rollout::order::OrderWait;
 
 /// The task in which a leaving balancer follows its backends. It holds the hook's locks.
@@ -55,13 +54,7 @@ pub(super) async fn check_departure(
 ) -> Result<(), Blocker> {
     let fetched = Box::pin(client.fetch_site_hooks(site)).await;
     let reason = match &fetched {
-        Ok(listed)
-            if listed
-                .hooks
-                .keys
-                .iter()
-                .any(|hook| to_hook_name(&hook.key) == name) =>
-        {
+        Ok(listed) if listed.hooks.has_hook(name) => {
             format!("the site {site} still assigns it to this host")
         }
         Ok(listed) if listed.is_deliberate => return Ok(()),

@@ -125,13 +125,15 @@ impl<'a> Transition<'a> {
         waits
     }
 
-    /// Finds services that would wait for each other forever. A service leaves a host only after it
-    /// has started on its new hosts, where it may need the port of another leaving service.
+    /// Finds services that would wait for each other forever, because each needs the port of a
+    /// leaving service that another of them holds back.
     pub(super) fn find_deadlock(&self) -> Option<Fault> {
         let mut waits = self.list_port_waits(Action::Add);
+        waits.extend(self.list_port_waits(Action::Change));
         loop {
             let count = waits.len();
-            let blocked = BTreeSet::from_iter(waits.iter().map(|wait| wait.arriving));
+            let blocked =
+                BTreeSet::from_iter(waits.iter().flat_map(|wait| self.list_held_back(wait)));
             waits.retain(|wait| blocked.contains(wait.leaving));
             if waits.len() == count {
                 break;
@@ -146,7 +148,7 @@ impl<'a> Transition<'a> {
         } = waits.first()?;
         let message = format!(
             "{arriving} needs port {port} on {host}, but {leaving} cannot leave that host, because it waits \
-             for a port too; move the services in two applies"
+             for a new instance or a balancer that needs a port; move the services in two applies"
         );
         let key = layout::hook_key(&self.input.compiled.header.name, arriving);
         Some(Fault::new(&key, &message))
@@ -219,6 +221,28 @@ impl<'a> Transition<'a> {
             }
         }
         None
+    }
+
+    /// Lists the services that cannot leave their hosts during `wait`.
+    fn list_held_back(&self, wait: &PortWait<'a>) -> Vec<&'a str> {
+        let Some(old) = self.old.services.get(wait.arriving) else {
+            return Vec::new();
+        };
+
+        // A service leaves its old hosts only after it has started on the new ones.
+        let mut held = Vec::new();
+        let is_new_host = !old.hosts.contains_key(wait.host);
+        if is_new_host {
+            held.push(wait.arriving);
+        }
+
+        // A service leaves the site only after the old version of each balancer has ended.
+        let is_moving = !self.list_hosts(wait.arriving, Action::Remove).is_empty();
+        if !is_new_host || is_moving {
+            let followed = old.list_followed().into_iter().map(String::as_str);
+            held.extend(followed.filter(|service| !self.new.services.contains_key(*service)));
+        }
+        held
     }
 
     fn add_waits_of(&self, service: &ServiceVersion, waits: &mut Vec<String>) {

@@ -289,6 +289,27 @@ fn an_edited_port_waits_for_the_service_that_leaves_it() {
 }
 
 #[test]
+fn a_balancer_cannot_take_the_port_of_a_backend_that_leaves_the_site() {
+    let mut fleet = Fleet::new();
+    fleet.edit_site("w1, w2", "w1, w2, w3");
+    fleet.write("services/edge/service.yaml", "reload: nginx\nport: 81\n");
+    let (_, wanted) = fleet.try_plan().expect("a valid site");
+    fleet.stored.keys = wanted.keys.into_iter().collect();
+
+    fleet.edit_site("w1, w2", "");
+    fleet.write("services/edge/files/etc/list.j2", "none\n");
+    fleet.try_plan().expect("the balancer keeps its port");
+
+    fleet.write("services/edge/service.yaml", "reload: nginx\nport: 80\n");
+    for host in ["w3", "w1"] {
+        fleet.write("site.yaml", &SITE.replace("w1, w2", "").replace("w3", host));
+        let error = fleet.find_error();
+        let expected = format!("edge needs port 80 on {host}, but shop cannot leave");
+        assert!(error.contains(&expected), "{error}");
+    }
+}
+
+#[test]
 fn a_balancer_cannot_switch_to_a_service_that_needs_the_old_port() {
     let mut fleet = Fleet::new();
     fleet.edit_site(

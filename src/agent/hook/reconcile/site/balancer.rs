@@ -131,8 +131,8 @@ impl Balancer {
         self.instances.borrow_and_update().clone()
     }
 
-    /// Adds the recorded instances that may yet appear in a rebuilt cluster.
-    pub(super) fn add_awaited(&mut self, instances: &mut Instances, record: &mut SiteRecord) {
+    /// Adds the recorded instances that may yet appear in a new cluster, and omits those from a backup.
+    pub(super) fn bridge_clusters(&mut self, instances: &mut Instances, record: &mut SiteRecord) {
         let Some(cluster) = &instances.cluster else {
             return;
         };
@@ -143,11 +143,11 @@ impl Balancer {
             .is_some_and(|known| known != cluster)
         {
             let now = Instant::now();
-            let awaited = self
-                .awaited
-                .get_or_insert_with(|| AwaitedInstances::new(record.backends.clone(), now));
-            if awaited.add_to(&mut instances.lists, now) {
-                self.due_at = Some(awaited.deadline);
+            let awaited = self.awaited.get_or_insert_with(|| {
+                AwaitedInstances::new(record.backends.clone(), &instances.lists, now)
+            });
+            if let Some(due_at) = awaited.correct(&mut instances.lists, now) {
+                self.due_at = Some(due_at);
                 return;
             }
         }

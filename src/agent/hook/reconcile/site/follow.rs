@@ -130,7 +130,7 @@ impl Attempt {
             let reason = "the cluster was replaced; apply the site";
             return Err(ApplyError::Postponed(reason.to_owned()));
         }
-        balancer.add_awaited(instances, &mut self.record.site);
+        balancer.bridge_clusters(instances, &mut self.record.site);
 
         let mut services = self.plan.hook.backends().to_vec();
         if let Some(passed) = &balancer.passed {

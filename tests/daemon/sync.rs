@@ -1,13 +1,13 @@
 //! No write is answered before its sync returned. A kill cannot show this, since the page cache survives it; slow
 //! syncs can.
 
-use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::time::{Duration, Instant};
 
 use tempfile::NamedTempFile;
 
 use crate::cluster::{Cluster, Member};
+use crate::wait::wait;
 
 /// Added duration of each sync.
 const DELAY: Duration = Duration::from_millis(300);
@@ -97,8 +97,11 @@ pub struct Tracer {
 impl Tracer {
     /// Returns whether the member has entered a delayed sync.
     pub fn has_delayed_a_sync(&self) -> bool {
-        let trace = std::fs::read_to_string(&self.trace).expect("the trace");
-        trace.contains("sync(")
+        self.output().contains("sync(")
+    }
+
+    fn output(&self) -> String {
+        std::fs::read_to_string(&self.trace).expect("the trace")
     }
 }
 
@@ -113,19 +116,17 @@ impl Drop for Tracer {
 /// Delay each sync of a running member by `delay`, from now on.
 pub fn slow_down(member: &Member, delay: Duration) -> Tracer {
     let inject = format!("inject=fdatasync,fsync:delay_enter={}", delay.as_micros());
+    // Use a file, because strace reports each new thread. A closed pipe would then end strace, and the delay with it.
     let trace = NamedTempFile::new().expect("a file");
-    let mut process = Command::new("strace")
-        .arg("-o")
-        .arg(trace.path())
+    let process = Command::new("strace")
         .args(["-f", "-e", "trace=fdatasync,fsync", "-e"])
         .args([&inject, "-p", &member.pid().to_string()])
-        .stderr(Stdio::piped())
+        .stderr(trace.reopen().expect("the file"))
         .spawn()
         .expect("strace starts");
+    let tracer = Tracer { process, trace };
+
     // It prints a line once it is attached to all threads.
-    let mut said = BufReader::new(process.stderr.take().expect("piped"));
-    let mut line = String::new();
-    said.read_line(&mut line).expect("a line");
-    assert!(line.contains("attached"), "{line}");
-    Tracer { process, trace }
+    wait(|| tracer.output().contains("attached"), || tracer.output());
+    tracer
 }

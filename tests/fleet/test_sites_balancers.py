@@ -11,13 +11,26 @@ from fixture.sites import FAILED, MISTAKE
 PLACES = {"shop": ["w1", "w2"], "edge": ["w3"]}
 
 
+def check_backends(site, version, names):
+    """The balancer's file must be right at once. A reload only signals nginx, which switches its workers later."""
+    assert site.hosts["w3"].list_backends() == names
+    pages = {f"{version} {name}" for name in names}
+
+    def reaches_all():
+        served = site.list_pages("w3")
+        assert served <= pages
+        return served == pages
+
+    wait_for(reaches_all, "each instance gets requests")
+
+
 def start_shop(programs, processes, size=1):
     site = BalancedSite(programs, processes, ["w1", "w2", "w3"], size)
     site.place(**PLACES)
     site.write_shop(prepare=to_gate("shop"))
     site.write_edge()
     site.apply()
-    assert site.list_pages("w3") == {"one w1", "one w2"}
+    check_backends(site, "one", ["w1", "w2"])
     return site, *site.hosts.values()
 
 
@@ -65,7 +78,7 @@ def test_a_move_beside_the_balancer_outlasts_the_leader_and_the_old_hosts_agent(
         w3.open_gate("shop")
         output.result()
 
-    assert site.list_pages("w3") == {"two w2", "two w3"}
+    check_backends(site, "two", ["w2", "w3"])
     assert w1.list_units() == {}
     assert w1.read("/srv/shop.conf") is None
 
@@ -118,7 +131,7 @@ def test_a_renamed_service_keeps_running_and_a_renamed_unit_loses_no_request(pro
     assert printed.count("+ExecStart=") == printed.count("(as on w1)") == 1
     assert [host.list_units()["shop"] for host in (w1, w2)] == before
     assert set(w1.list_units()) == {"shop", "etcd-announce@production.store"}
-    assert site.list_pages("w3") == {"one w1", "one w2"}
+    check_backends(site, "one", ["w1", "w2"])
 
     units = site.path / "services/store/files/etc/systemd/system"
     (units / "shop.service").rename(units / "store.service")

@@ -21,6 +21,15 @@ scenario_shop_mistakes() { # optional
   shop_check_no_outage
 }
 
+# `nginx -t` accepts this route. Requests fail until the rollback, so the scenario has no load.
+scenario_shop_route() { # optional
+  shop_set edge health-timeout 5
+  shop_set edge healthy-for 10
+  shop_edit nginx s,http://shop,https://shop,
+  shop_apply_bad 'status 502' 'edge/service.yaml:[0-9]+: error'
+  within 30 shop_serves h4 h2 h3
+}
+
 # The unit may start once an hour, which must block neither a restart nor a rollback.
 scenario_shop_start_limit() { # optional
   shop_start_load

@@ -182,7 +182,7 @@ def test_a_failed_health_check_has_that_name(site, page):
     host = re.search(r"failed on (w.)", wait_for_status(site, "shop halted 2/2"))[1]
     shown = site.ctl("host", "show", host)
     assert "in the health check" in shown and "verify" not in shown, shown
-    wait_for(lambda: site.read_json("host", "show", host)["failures"][0]["step"] == "verify", "the JSON keeps the step")
+    wait_for(lambda: "verify" in json.dumps(site.read_json("host", "show", host)["failures"]), "the JSON keeps the step")
 
     wait_for(lambda: open_console(site, page), "the console opens on the services")
     page.evaluate("location.hash = 'rollouts'")

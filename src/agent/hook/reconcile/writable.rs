@@ -38,16 +38,22 @@ pub(super) fn list_warnings(plan: &StatePlan) -> Vec<String> {
     warnings.into_values().collect()
 }
 
-/// Returns whether a file that the hook has applied, or its state file, is now on a read-only filesystem.
-pub(super) fn has_become_read_only(plan: &StatePlan, record: &RenderRecord) -> bool {
+/// Returns a file that the hook has applied, or its state file, if that file has become read-only.
+pub(super) fn find_read_only<'a>(
+    plan: &'a StatePlan,
+    record: &'a RenderRecord,
+) -> Option<&'a Path> {
     // These paths may never have needed a write.
     let unwritten = [Content::Absent.to_digest(), Content::Directory.to_digest()];
-    let has_read_only_file = record.files.iter().any(|(dest, digest)| {
+    for (dest, digest) in &record.files {
         // The hook may have adopted a file that its sandbox has never let it write.
         let was_writable = !unwritten.contains(digest) && !is_sandboxed(&dest.to_string_lossy());
-        was_writable && is_read_only(dest)
-    });
-    has_read_only_file || is_read_only(&plan.state)
+        if was_writable && is_read_only(dest) {
+            return Some(dest.as_path());
+        }
+    }
+
+    is_read_only(&plan.state).then_some(plan.state.as_path())
 }
 
 pub(super) fn is_read_only(dest: &Path) -> bool {

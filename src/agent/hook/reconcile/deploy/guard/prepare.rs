@@ -11,7 +11,9 @@ use super::Guard;
 use crate::agent::hook::command;
 use crate::agent::hook::event::state::{Lock, StateError};
 use crate::agent::hook::reconcile::deploy::apply::{ApplyError, Attempt};
+use crate::agent::hook::reconcile::output::WriteError;
 use crate::agent::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
+use crate::agent::hook::reconcile::writable::find_read_only;
 use crate::agent::hook::shutdown::Stage;
 use crate::agent::hook::unconfined;
 use crate::agent::rollout::deployer::Trial;
@@ -88,6 +90,15 @@ impl Guard {
         } else if *self.attempt.stage.borrow() >= Stage::Stopping {
             // The failure may only mean that the host is shutting down.
             Err(ApplyError::Interrupted)
+        } else if plan.hook.site.is_some()
+            && let Some(path) = find_read_only(&plan, &self.attempt.record)
+        {
+            // Report the fault of the disk, which probably has failed the command too.
+            self.print(&format!("prepare {outcome}"));
+            Err(ApplyError::Write(WriteError::new(
+                path,
+                nix::Error::EROFS.into(),
+            )))
         } else {
             Err(ApplyError::PrepareCommand(outcome))
         }

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use super::{Guard, Passed};
 use crate::agent::hook::reconcile::deploy::apply::ApplyError;
-use crate::agent::hook::reconcile::writable::has_become_read_only;
+use crate::agent::hook::reconcile::writable::find_read_only;
 use crate::agent::hook::status;
 use crate::agent::rollout::Outcome;
 use crate::agent::rollout::deployer::{Fault, FaultKind, Trial, TrialKind, end_attempt};
@@ -109,13 +109,13 @@ impl Guard {
 
     /// Returns whether a fault of this host's disk explains `error`, so that the change may be good.
     fn is_of_broken_disk(&self, error: &ApplyError) -> bool {
-        let is_read_only = || has_become_read_only(&self.attempt.plan, &self.attempt.record);
+        let ApplyError::Write(error) = error else {
+            return false;
+        };
 
-        if let ApplyError::Write(error) = error {
-            return error.has_errno(nix::Error::EIO)
-                || error.has_errno(nix::Error::EROFS) && is_read_only();
-        }
-        matches!(error, ApplyError::PrepareCommand(_)) && is_read_only()
+        let has_become_read_only = error.has_errno(nix::Error::EROFS)
+            && find_read_only(&self.attempt.plan, &self.attempt.record).is_some();
+        has_become_read_only || error.has_errno(nix::Error::EIO)
     }
 
     async fn roll_back(&mut self, trial: &mut Trial) {

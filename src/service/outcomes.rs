@@ -81,6 +81,7 @@ impl Service {
                 .hooks
                 .iter_mut()
                 .chain(progress.lagging.iter_mut().flatten())
+                .chain(&mut progress.behind)
                 .filter_map(|hook| hook.reason.as_mut());
             mask_instances(&store, caller, reasons.collect());
         }
@@ -212,7 +213,11 @@ impl Survey<'_> {
         };
 
         for hook in self.fleet.list().filter(|hook| is_selected(&hook.scope())) {
-            let mut result = hook.rate_present(find_since(hook.scope()));
+            let since = find_since(hook.scope());
+            let mut result = hook.rate_present(since);
+            if result.group.to_site().is_some() && hook.is_behind(since) {
+                progress.behind.push(result.clone());
+            }
 
             // A hook without `rollout` answers no probe, so look for a write that it has not
             // applied, and that the history lacks.

@@ -85,6 +85,16 @@ def test_a_crash_loop_fails_an_apply_while_the_instance_is_up(site):
     assert site.apply() == {"w1": "unchanged"}
 
 
+def apply_past_gate(site, gate):
+    """Start an apply while w2 waits at `gate`, and open the gate at the first line of progress about w2."""
+    reached = gate.with_suffix(".reached")
+    reached.unlink(missing_ok=True)
+    wait_for(reached.exists, "w2 waits at the gate")
+
+    opener = f'"$@" 2>&1 | while read -r line; do echo "$line"; case $line in *w2:*) rm -f {gate};; esac; done'
+    return site.ctl("apply", ".", wrapper=["bash", "-o", "pipefail", "-c", opener, "bash"])
+
+
 def test_a_host_that_catches_up_during_an_apply_has_changed(site):
     site.write_groups({"web": {"hosts": ["w1"], "services": ["web"]}, "all-hosts": {"hosts": ["w1", "w2"], "services": ["motd"]}})
     site.write_service("motd", {"/srv/motd": "one\n"}, check=to_gate("motd"))
@@ -96,12 +106,11 @@ def test_a_host_that_catches_up_during_an_apply_has_changed(site):
     gate = site.hosts["w2"].root / "run/motd.closed"
     gate.touch()
     site.ctl("host", "resume", "w2")
-    wait_for(gate.with_suffix(".reached").exists, "w2 begins to catch up")
+    assert "w1  unchanged\nw2  changed    motd\n" in apply_past_gate(site, gate)
 
-    # Open the gate at the first line of progress about w2.
-    opener = f'"$@" 2>&1 | while read -r line; do echo "$line"; case $line in *w2:*) rm -f {gate};; esac; done'
-    printed = site.ctl("apply", ".", wrapper=["bash", "-o", "pipefail", "-c", opener, "bash"])
-    assert "w1  unchanged\nw2  changed    motd\n" in printed
+    # After a boot, the host only checks its files again.
+    site.power_off("w2")
+    site.power_on("w2")
     assert site.apply() == {"w1": "unchanged", "w2": "unchanged"}
 
 

@@ -43,6 +43,8 @@ pub(crate) struct AwaitedHooks {
     pub(crate) earlier_changes: Vec<u64>,
     /// The hooks that had not applied the keys when this command started.
     pub(crate) lagging: LaggingHooks,
+    /// The services of a site that had an earlier change to catch up with when this command started.
+    pub(crate) behind: LaggingHooks,
     pub(crate) is_site: bool,
 }
 
@@ -120,12 +122,16 @@ impl AwaitedHooks {
 
         let mut lagging = LaggingHooks::default();
         lagging.add_unfinished(progress.list_lagging());
+        let mut behind = LaggingHooks::default();
+        behind.add_unfinished(&progress.behind);
+
         Ok(Self {
             rollouts,
             query,
             groups: selected.into_iter().map(|rollout| rollout.group).collect(),
             earlier_changes: progress.in_progress,
             lagging,
+            behind,
             is_site,
         })
     }

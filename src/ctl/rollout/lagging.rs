@@ -23,7 +23,7 @@ impl LaggingHooks {
     pub(super) fn list_caught_up(&self, present: &ChangeProgress) -> Vec<HookResult> {
         let mut results = Vec::new();
 
-        for (group, host) in self.0.iter().filter(|(group, _)| group.to_site().is_some()) {
+        for (group, host) in &self.0 {
             let listed = present
                 .hooks
                 .iter()

@@ -40,9 +40,9 @@ pub(super) async fn fetch_outcome(
         outcome = hooks.fetch_results(session, id).await.map_err(explain)?;
     }
 
-    let mut lagging = hooks.lagging.clone();
-    lagging.remove_applied(&outcome);
-    let caught_up = lagging.fetch_results(session, hooks).await;
+    let mut behind = hooks.behind.clone();
+    behind.remove_applied(&outcome);
+    let caught_up = behind.fetch_results(session, hooks).await;
     outcome.extend(caught_up.map_err(explain)?);
     Ok(outcome)
 }

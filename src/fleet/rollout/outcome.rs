@@ -158,6 +158,10 @@ pub(crate) struct ChangeProgress {
     /// prefixes. `None` if the query is about one change, or if the member runs release 0.4.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) lagging: Option<Vec<HookResult>>,
+    /// The services of sites that have never applied their last change, or are leaving. Unlike
+    /// `lagging`, it omits a hook that only checks its files again, as after a boot.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) behind: Vec<HookResult>,
     /// The ID of the last change of any keys, or 0 if the member runs release 0.4.0.
     pub(crate) last_change: u64,
     /// The present index of the keyspace. Set only if the query is about prefixes.

@@ -209,6 +209,11 @@ impl<'a> KnownHook<'a> {
         }
     }
 
+    /// Returns whether the hook has yet to apply the change after `since` for the first time, or to leave its host.
+    pub(crate) fn is_behind(&self, since: u64) -> bool {
+        self.applied_index() <= since || self.is_leaving()
+    }
+
     /// Returns the hook's progress in applying a key change. `since` is the store index just before
     /// that change.
     pub(crate) fn rate(&self, since: u64) -> HookResult {

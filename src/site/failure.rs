@@ -318,19 +318,31 @@ fn read_new_lines(diff: &str) -> BTreeMap<usize, &str> {
     lines
 }
 
-/// Returns the only line of `template` that equals the rendered line `number`. Among equal lines, the preceding ones decide.
+/// Returns the only line of `template` that can give the rendered line `number`. Among several, the preceding ones decide.
 fn match_line(template: &str, rendered: &BTreeMap<usize, &str>, number: usize) -> Option<usize> {
-    let source: Vec<&str> = template.lines().collect();
+    let source: Vec<(usize, &str)> = (1..)
+        .zip(template.lines())
+        .filter(|(_, line)| !line.trim_start().starts_with("{%"))
+        .collect();
     let mut candidates: Vec<usize> = (0..source.len()).collect();
 
     for distance in 0..number {
         let text = *rendered.get(&(number - distance))?;
-        candidates.retain(|index| *index >= distance && source[*index - distance] == text);
+        candidates
+            .retain(|index| *index >= distance && can_render(source[*index - distance].1, text));
         if candidates.len() <= 1 {
-            return candidates.first().map(|index| *index + 1);
+            return candidates.first().map(|index| source[*index].0);
         }
     }
     None
+}
+
+/// Returns whether a template's line can give `rendered`, judging by the text before its first variable.
+fn can_render(line: &str, rendered: &str) -> bool {
+    match line.split_once("{{") {
+        Some((literal, _)) => !literal.trim().is_empty() && rendered.starts_with(literal),
+        None => line == rendered,
+    }
 }
 
 /// Returns the settings that can cause a failure, the most specific first.

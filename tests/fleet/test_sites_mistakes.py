@@ -147,6 +147,7 @@ def test_a_complaint_of_nginx_has_the_line_of_the_template(site):
     for rest, line in [
         ("gzip on\n}\n", 7),
         ("  server {\n    gzip on;\n}\n", 7),
+        ("upstream a {\n{% for n in [1, 2] %}\n  server 127.0.0.{{ n }}\n{% endfor %}\n}\n}\n", 9),
         ("gzip on;\n", 7),
         ("server {\nssl_certificate a.crt;\nssl_certificate_key a.key;\n}\n}\n", 8),
     ]:

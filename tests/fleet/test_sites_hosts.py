@@ -1,0 +1,112 @@
+"""A site beside its hosts' own units and disks. Needs root."""
+
+import pytest
+from fixture.balanced import BalancedSite
+from fixture.processes import wait_for
+from fixture.sites import FAILED
+
+HOSTS = ["w1", "w2"]
+
+# The unit of a package, which takes the port of `shop` once it has a configuration.
+PACKAGED = """[Service]
+ExecStart=/bin/sh -c 'test -e /srv/packaged.conf || exec sleep infinity; exec nginx -e stderr -c /srv/shop.conf'
+"""
+
+
+@pytest.fixture
+def site(programs, processes):
+    site = BalancedSite(programs, processes, HOSTS)
+    site.place(shop=HOSTS)
+    return site
+
+
+def switch_to_package(site, **settings):
+    """Start `shop` with its own unit, and then edit it to use the unit of a package."""
+    site.write_shop()
+    site.apply()
+    for host in site.hosts.values():
+        (host.root / "etc/systemd/system/packaged.service").write_text(PACKAGED)
+
+    (site.path / "services/shop/files/etc/systemd/system/shop.service").unlink()
+    site.write("services/shop/files/srv/packaged.conf", "")
+    site.write("services/shop/service.yaml", {"restart": "packaged", "port": "{{ shop_port }}", "healthy-for": 0, **settings})
+
+
+@pytest.mark.parametrize("was_running", [False, True])
+def test_a_failed_switch_returns_the_port_to_the_old_unit(site, was_running):
+    switch_to_package(site, health="test {{ inventory_hostname }} = w1", **{"health-timeout": 8})
+    w1, w2 = site.hosts.values()
+    w1.run("systemctl", "enable", "packaged")
+    if was_running:
+        for host in (w1, w2):
+            host.run("systemctl", "enable", "--now", "packaged")
+
+    # The undo reverses the switch on w1, and the rollback on w2.
+    printed = site.ctl("apply", ".", "--first", "w1", status=FAILED)
+    assert "failed on w2" in printed and "was undone" in printed
+
+    for host in (w1, w2):
+        assert ("packaged" in host.list_units()) == was_running
+        assert int(host.read("/run/shop.pid")) == host.list_units()["shop"]
+    assert (w1.root / "run/enabled.packaged.service").exists()
+    assert (w2.root / "run/enabled.packaged.service").exists() == was_running
+
+
+def test_a_unit_keeps_running_after_a_rejected_switch_and_after_a_deliberate_return(site):
+    w1 = site.hosts["w1"]
+    site.place(shop=["w1"])
+    switch_to_package(site, check="false")
+    assert "was undone" in site.ctl("apply", ".", status=FAILED)
+
+    (site.path / "services/shop/files/srv/packaged.conf").unlink()
+    w1.run("systemctl", "start", "packaged")
+    site.write_shop()
+    site.place("two", shop=["w1"])
+    site.apply()
+    assert "packaged" in w1.list_units()
+
+    w1.run("systemctl", "stop", "packaged")
+    kept = {"/etc/systemd/system/shop.service": {"mode": "0644"}}
+    for unit in ("packaged", "shop"):
+        site.write("services/shop/service.yaml", {"restart": unit, "healthy-for": 0, "files": kept})
+        site.apply()
+    assert "packaged" in w1.list_units()
+
+
+def test_a_read_only_filesystem_fails_only_its_host(site):
+    site.add_workers(["w3", "w4"])
+    site.place(shop=list(site.hosts))
+    site.write_service("shop", {"/srv/edited/page": "one", "/srv/pruned/page": "one", "/srv/releases/one": ""})
+    site.apply()
+
+    # Each of these hosts fails at another step.
+    mounts = {"w1": "/srv/edited", "w2": "/srv/pruned", "w3": "/srv/releases"}
+    for name, mount in mounts.items():
+        site.hosts[name].run("mount", "-o", "bind,ro", mount, mount)
+    site.write_service("shop", {"/srv/edited/page": "two"}, prepare="touch /srv/releases/two")
+    (site.path / "services/shop/files/srv/pruned/page").unlink()
+
+    # The outcome waits for 20 s without a retry.
+    site.timeout *= 2
+    printed = site.ctl("apply", ".", "--first", "w1", status=FAILED)
+    assert "the change is not blamed" in printed
+    assert site.hosts["w4"].read("/srv/edited/page") == "two"
+    for name, mount in mounts.items():
+        assert f"{name}: cannot begin (file not written: cannot write {mount}/" in printed
+        site.hosts[name].run("mount", "-o", "remount,bind,rw", mount)
+        # Skip the delay of the next retry.
+        site.hosts[name].crash_agent()
+
+    for host in site.hosts.values():
+        wait_for(lambda host=host: host.read("/srv/edited/page") == "two", f"{host.name} catches up")
+
+
+def test_a_new_destination_that_is_read_only_everywhere_fails_the_change(site):
+    site.write_service("shop", {"/srv/page": "one"})
+    site.apply()
+    for host in site.hosts.values():
+        host.run("sh", "-ec", "mkdir /srv/sealed; mount -o bind,ro /srv/sealed /srv/sealed")
+
+    site.write("services/shop/files/srv/sealed/page", "one")
+    printed = site.ctl("apply", ".", status=FAILED)
+    assert "cannot write /srv/sealed/page" in printed and "was undone" in printed

@@ -2,7 +2,7 @@
 //!
 //! The outcome of a change covers only the services that the change has touched.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -43,26 +43,39 @@ pub(super) async fn check_instances(
     report.add("healthWarnings", "", serde_json::json!(warnings))?;
 
     let down = list_down(&view);
-    let Some(&(service, host)) = down.first() else {
+    if down.is_empty() {
         return Ok(());
-    };
+    }
+    Err(Exit::incomplete(explain_down(&down)))
+}
 
+fn explain_down(down: &[(&str, &str)]) -> String {
     // Omit the cause, because the output of a health check may quote a secret.
-    let lines = [
-        format!("the site is applied, but {}", describe_down(&down)),
+    let mut lines = vec![
+        format!("the site is applied, but {}", describe_down(down)),
         "nothing was undone; etcdctl status with the site's path shows the cause".to_owned(),
-        format!(
-            "to restart {service}, one host at a time: {}",
-            format_command("restart", &[service], &[])
-        ),
-        format!(
-            "to take {host} out of service and skip it: {}",
-            format_host_command("drain", host)
-        ),
     ];
-    Err(Exit::incomplete(
-        lines.map(|line| to_line(&line)).join("\n"),
-    ))
+
+    // Name every service, because a balancer may be down only for lack of backends.
+    let services = BTreeSet::from_iter(down.iter().map(|(service, _)| *service));
+    for &service in &services {
+        let command = format_command("restart", &[service], &[]);
+        lines.push(format!(
+            "to restart {service}, one host at a time: {command}"
+        ));
+    }
+
+    // For the same reason, suggest no drain if that could hit the wrong host.
+    if let Some(&(_, host)) = down.first()
+        && (services.len() == 1 || down.iter().all(|(_, other)| *other == host))
+    {
+        let command = format_host_command("drain", host);
+        lines.push(format!(
+            "to take {host} out of service and skip it: {command}"
+        ));
+    }
+
+    Vec::from_iter(lines.iter().map(|line| to_line(line))).join("\n")
 }
 
 /// Returns the first view in which no instance is down or unconfirmed, or else the view when the time is over.
@@ -147,6 +160,16 @@ fn list_warnings(view: &ServiceView) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn dead_backends_are_not_blamed_on_their_balancer() {
+        let text = explain_down(&[("edge", "h4"), ("shop", "h2"), ("shop", "h3")]);
+        assert_eq!(text.matches("etcdctl restart shop").count(), 1, "{text}");
+        assert!(!text.contains("drain"), "{text}");
+
+        let text = explain_down(&[("blog", "h2"), ("shop", "h2")]);
+        assert!(text.ends_with("etcdctl host drain h2"), "{text}");
+    }
 
     #[test]
     fn each_host_in_doubt_gets_a_warning() {

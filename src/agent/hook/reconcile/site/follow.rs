@@ -179,6 +179,9 @@ impl Attempt {
             .render(&self.plan, &lists)
             .await
             .map_err(to_apply_error)?;
+
+        // Skip the announcer. It lists no instance, and an edit of `health` may have replaced it already.
+        files.retain(|file| !is_announcer_path(&file.dest));
         files.retain(|file| self.record.files.get(&file.dest) != Some(&file.content.to_digest()));
         if files.is_empty() && !self.record.site.owes_reload {
             self.record.site.backends = lists;

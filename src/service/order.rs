@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use super::observations::{has_key, observe_hooks};
 use super::record_error::RecordError;
 use super::rollout_rights::{identify_sender, may_follow};
-use super::{Refused, Service};
+use super::{Refused, Service, unix_time};
 use crate::access::Principal;
 use crate::api::Api;
 use crate::fleet::rollout::Overview;
@@ -31,7 +31,7 @@ impl Service {
         host: String,
         query: OrderQuery,
     ) -> Result<Clearance, RecordError> {
-        if !is_ordered(reports, &query) {
+        if !query.can_await_backends && !is_ordered(reports, &query) {
             return Ok(Clearance::default());
         }
 
@@ -114,7 +114,8 @@ pub(super) fn list_ordered_hooks(
     hooks
 }
 
-/// Returns whether the hook may have to wait. Most hooks need only this test.
+/// Returns whether the hook may have to wait because of `after` or its removals. Most
+/// hooks need only this test.
 fn is_ordered(reports: &Reports, query: &OrderQuery) -> bool {
     query.order.has_predecessors()
         || query.has_removals
@@ -198,5 +199,12 @@ fn decide(
         query,
         is_awaited_follower,
     };
-    Ok(request.decide(&turns))
+    let mut clearance = Clearance::default();
+    if !query.can_await_backends || is_ordered(reports, query) {
+        clearance = request.decide(&turns);
+    }
+    if clearance.wait.is_none() {
+        clearance.wait = request.find_backend_wait(&turns, unix_time());
+    }
+    Ok(clearance)
 }

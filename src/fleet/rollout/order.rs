@@ -65,6 +65,9 @@ pub(crate) struct OrderQuery {
     pub(crate) is_edited: bool,
     pub(crate) has_new_paths: bool,
     pub(crate) has_removals: bool,
+    /// Whether the hook is a site's balancer that needs a turn, and follows its backends until then.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) can_await_backends: bool,
     /// The direct predecessors in the hook's own process. No report is as recent as these stages.
     pub(crate) local_predecessors: BTreeMap<String, HookStage>,
     /// The direct successors in the hook's own process.

@@ -114,6 +114,11 @@ impl Balancer {
         })
     }
 
+    /// Returns whether the last good files list instances, and following them is not failing.
+    pub(crate) fn can_follow(&self) -> bool {
+        self.passed.is_some() && self.failures == 0
+    }
+
     /// Records which files are in place, and has them compared with the instances.
     pub(super) fn install(&mut self, installed: Installed) {
         self.installed = installed;

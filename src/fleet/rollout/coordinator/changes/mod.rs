@@ -5,6 +5,7 @@
 //! - `sources` handles changes that modify hook definitions.
 //! - `sites` handles the services that a site gives to hosts, or takes from them.
 //! - `departure` decides when a host may retire a service of a site.
+//! - `sole_backend` decides when a balancer's edit waits for a backend that has only one host.
 //! - `unreported` handles the hooks that did not fit into a host's report.
 //! - `results` merges each hook's steps and reports.
 //! - `hooks` determines each hook's progress.
@@ -23,6 +24,7 @@ mod open;
 mod order;
 mod results;
 mod sites;
+mod sole_backend;
 mod sources;
 mod suspects;
 mod trials;

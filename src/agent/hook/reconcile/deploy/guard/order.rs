@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use super::Guard;
 use crate::agent::hook::reconcile::output::Content;
 use crate::agent::hook::reconcile::rendering::prepare::Prepared;
+use crate::agent::hook::reconcile::site::balancer::Balancer;
 use crate::agent::hook::reconcile::storage::owned::list_prunable;
 use crate::agent::hook::reconcile::storage::registration::REQUEST_TIMEOUT;
 use crate::agent::hook::shutdown::Stage;
@@ -218,6 +219,7 @@ impl Guard {
                 !matches!(file.content, Content::Absent) && file.dest.symlink_metadata().is_err()
             }),
             has_removals: !list_prunable(plan, prepared).is_empty(),
+            can_await_backends: self.can_await_backends(),
             ..OrderQuery::default()
         };
 
@@ -243,16 +245,25 @@ impl Guard {
         query
     }
 
+    /// Returns whether the hook needs a turn, and can confirm a backend's restart before that turn.
+    fn can_await_backends(&self) -> bool {
+        let record = &self.attempt.record;
+        self.find_following().is_some_and(Balancer::can_follow)
+            && !record.has_never_passed()
+            && !record.is_command_pending
+            && !self.deployer.machine().is_current()
+    }
+
     async fn fetch_clearance(&mut self, query: &OrderQuery) -> Clearance {
         let is_ordered = query.order.has_predecessors()
             || query.has_removals
             || !query.local_successors.is_empty()
             || self.order.clearance.wait.is_some();
-        if !is_ordered && !self.may_have_to_yield(query) {
+        if !is_ordered && !query.can_await_backends && !self.may_have_to_yield(query) {
             return Clearance::default();
         }
 
-        let limit = if is_ordered {
+        let limit = if is_ordered || query.can_await_backends {
             REQUEST_TIMEOUT
         } else {
             UNORDERED_TIMEOUT

@@ -86,7 +86,16 @@ fn valid_requests_of_all_forms_are_accepted() {
     let expects = format!(
         "PUT /v2/keys/e HTTP/1.1\r\nHost: localhost\r\n{form}Content-Length: 7\r\nExpect: 100-continue\r\n\r\n"
     );
-    let (answer, _) = exchange_bytes(&server, expects.as_bytes(), Duration::from_millis(300));
+    let mut stream = TcpStream::connect(&server.client).expect("it listens");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    stream.write_all(expects.as_bytes()).expect("it reads");
+    stream.peek(&mut [0]).expect("a response");
+
+    // Nothing may follow the interim response, because the body is still missing.
+    let quiet = Duration::from_millis(300);
+    stream.set_read_timeout(Some(quiet)).expect("a timeout");
+    let mut answer = String::new();
+    let _ = stream.read_to_string(&mut answer);
     assert_eq!(answer, "HTTP/1.1 100 Continue\r\n\r\n");
 }
 

@@ -60,6 +60,16 @@ def test_a_balancer_follows_during_prepare_and_after_a_crash_in_a_failing_edit(p
     assert "# edited" not in w3.read("/srv/edge.conf")
 
 
+def test_an_edit_of_a_balancers_health_runs_only_the_planned_check(programs, processes):
+    site, _, _, w3 = start_shop(programs, processes)
+
+    # Each reload for other backends would run the check too.
+    site.write_edge(health="/", check="echo checked >>/run/checks", **{"healthy-for": 2})
+    site.apply()
+    assert w3.read("/run/checks") == "checked\n"
+    assert "--path /" in w3.read("/etc/systemd/system/etcd-announce@production.edge.service")
+
+
 def test_a_move_beside_the_balancer_outlasts_the_leader_and_the_old_hosts_agent(programs, processes):
     site, w1, _, w3 = start_shop(programs, processes, size=3)
 

@@ -14,6 +14,7 @@ use super::paths::Content;
 use super::resolve::{Resolved, Scope};
 use super::service::{Service, read_services};
 use super::sources::{SITE_FILE, Sources};
+use super::undefined::UnusedVariable;
 use super::variables::{Variables, locate_computed, read_mappings, refuse_encrypted};
 use super::{conflicts, foreign, slips, unread};
 use crate::fleet::history::{APPLY_BYTES_MAX, ByteString};
@@ -54,6 +55,7 @@ struct Places {
     keys: BTreeMap<String, String>,
     hosts: Names,
     variables: BTreeMap<String, Vec<(String, usize)>>,
+    unused: Vec<UnusedVariable>,
     services: BTreeMap<String, Origins>,
     secrets: BTreeMap<String, (String, usize)>,
 }
@@ -92,7 +94,7 @@ pub(crate) fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
         .collect();
     let used = resolved.values().flat_map(|service| &service.usage.words);
     let mappings = read_mappings(sources);
-    slips::check(
+    let unused = slips::check(
         sources,
         &mappings,
         &used.map(String::as_str).collect(),
@@ -103,6 +105,7 @@ pub(crate) fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
 
     check_listed(&inventory, &others, &services, &mut findings);
     let mut compiled = Compiled::new(inventory);
+    compiled.places.unused = unused;
     compiled.places.variables = locate_computed(&mappings);
     for service in resolved.values() {
         compiled.add_service(service);
@@ -217,6 +220,10 @@ impl Compiled {
         origins
             .map(|origins| origins.locate(failure))
             .unwrap_or_default()
+    }
+
+    pub(super) fn unused_variables(&self) -> &[UnusedVariable] {
+        &self.places.unused
     }
 
     fn new(inventory: Inventory) -> Self {

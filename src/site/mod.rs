@@ -29,6 +29,7 @@ mod sources;
 mod spelling;
 mod syntax;
 mod tags;
+mod undefined;
 mod unread;
 mod variables;
 

@@ -9,6 +9,7 @@ use super::diagnostic::Findings;
 use super::settings::GROUP;
 use super::sources::Sources;
 use super::spelling::is_misspelling;
+use super::undefined::UnusedVariable;
 use crate::template::site::is_reserved;
 use crate::yaml::node::{Node, Value};
 
@@ -23,12 +24,14 @@ struct Definitions<'a> {
     used: &'a BTreeSet<&'a str>,
 }
 
+/// Checks all definitions, and returns the unused ones.
 pub(super) fn check(
     sources: &Sources,
     mappings: &[(&str, Node)],
     used: &BTreeSet<&str>,
     findings: &mut Findings,
-) {
+) -> Vec<UnusedVariable> {
+    let mut unused = Vec::new();
     for (file, mapping) in mappings {
         let definitions = Definitions {
             sources,
@@ -37,8 +40,9 @@ pub(super) fn check(
             mappings,
             used,
         };
-        definitions.check(findings);
+        definitions.check(findings, &mut unused);
     }
+    unused
 }
 
 /// Returns whether YAML reads this unquoted text as a number with other digits, as with `1.10` and `0640`.
@@ -56,14 +60,22 @@ pub(crate) fn loses_digits(text: &str) -> bool {
 }
 
 impl Definitions<'_> {
-    fn check(&self, findings: &mut Findings) {
+    fn check(&self, findings: &mut Findings, unused: &mut Vec<UnusedVariable>) {
         for (key, value) in self.mapping.pairs() {
             let name = key.scalar().unwrap_or_default();
             let line = key.position.line;
 
             if self.used.contains(name) {
                 self.check_value(name, line, value, findings);
-            } else if let Some(remedy) = self.explain_unused(name) {
+                continue;
+            }
+
+            unused.push(UnusedVariable {
+                name: name.to_owned(),
+                file: self.file.to_owned(),
+                line,
+            });
+            if let Some(remedy) = self.explain_unused(name) {
                 findings.error(
                     self.file,
                     line,

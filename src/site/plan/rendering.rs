@@ -14,7 +14,7 @@ use crate::agent::hook::{
 };
 use crate::fleet::site::layout;
 use crate::review::join_names;
-use crate::site::{Compiled, Diagnostic};
+use crate::site::{Compiled, Diagnostic, undefined};
 use crate::template::engine::Options;
 use crate::template::host::HostFacts;
 use crate::template::sandbox::{Batch, Job, JobTemplate};
@@ -302,11 +302,21 @@ impl HostFaults {
 
     pub(super) fn to_errors(&self, compiled: &Compiled) -> Vec<Diagnostic> {
         let mut errors = Vec::new();
+        let mut definitions = BTreeSet::new();
+
         for (fault, hosts) in &self.0 {
             let mut error = fault.locate(compiled);
             error.message += &format!(" (on {})", join_names(hosts.iter().map(String::as_str)));
+
+            if let Some(name) = undefined::parse_name(&fault.message) {
+                error.message +=
+                    "; define that variable, or list it under `secrets` in service.yaml";
+                definitions.extend(undefined::find_similar(name, compiled.unused_variables()));
+            }
             errors.push(error);
         }
+
+        errors.extend(definitions);
         errors
     }
 

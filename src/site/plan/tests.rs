@@ -264,6 +264,23 @@ fn two_services_cannot_swap_a_port() {
 }
 
 #[test]
+fn an_undefined_variable_has_a_remedy_and_the_line_of_a_similar_one() {
+    let mut fleet = Fleet::new();
+    fleet.edit_site("version: v1, ", "");
+    fleet.write("group_vars/web.yml", "timezone: UTC\nverison: v2\n");
+
+    let findings = fleet.try_plan().expect_err("an invalid site");
+    let places = findings
+        .iter()
+        .map(|finding| (finding.file.as_str(), finding.line, finding.is_error));
+    assert_eq!(
+        Vec::from_iter(places),
+        [(PAGE, 1, true), ("group_vars/web.yml", 2, true)]
+    );
+    assert!(findings[0].message.contains("list it under `secrets`"));
+}
+
+#[test]
 fn an_edited_port_waits_for_the_service_that_leaves_it() {
     let mut fleet = Fleet::new();
     fleet.edit_site("w1, w2", "w1, w2, w3");

@@ -10,6 +10,9 @@ use super::findings::Explained;
 use crate::util::user_file::excerpt;
 use crate::yaml::report::escape_controls;
 
+/// The start of the error for an undefined value. The quoted expression follows it.
+pub(crate) const NO_VALUE: &str = "there is no value, and no default, for";
+
 /// The statements that an error may name, with or without `end` before them.
 const KEYWORDS: [&str; 13] = [
     "autoescape",
@@ -138,10 +141,7 @@ fn describe(source: &str, error: &Error) -> String {
         }
         (ErrorKind::UndefinedError, _) => {
             let tag = excerpt(&source::restore(tag.unwrap_or("an expression")));
-            format!(
-                "there is no value, and no default, for `{}`",
-                tag.trim_matches('-').trim()
-            )
+            format!("{NO_VALUE} `{}`", tag.trim_matches('-').trim())
         }
         (
             kind @ (ErrorKind::UnknownFilter | ErrorKind::UnknownFunction | ErrorKind::UnknownTest),

@@ -50,7 +50,7 @@ use crate::watched::tree::Tree;
 use crate::yaml::report::escape_controls;
 
 pub(crate) use backend::{HostNames, SkippedKeys};
-pub(crate) use error::RenderError;
+pub(crate) use error::{NO_VALUE, RenderError};
 pub(crate) use order::OrderVerdicts;
 pub(crate) use vars::{Vars, check_vars};
 

@@ -205,3 +205,27 @@ def test_a_stopped_instance_is_shown_and_the_last_one_waits_for_it(programs, pro
     site.write("services/job/files/srv/job.j2", "three")
     site.ctl("apply", ".", "--first", "w1")
     assert "job" in w2.list_units()
+
+
+def test_an_edit_of_a_balancer_waits_for_its_only_backend(programs, processes):
+    site = BalancedSite(programs, processes, ["w1", "w2"])
+    w1, w2 = site.hosts.values()
+    site.place(shop=["w1"], edge=["w2"])
+    site.write_shop()
+    site.write_edge(health="/")
+    site.apply()
+
+    w1.close_gate("shop")
+    site.place("two", shop=["w1"], edge=["w2"])
+    site.write_shop(prepare=to_gate("shop"))
+    site.write_edge(EDGE + "# edited", health="/")
+    output = site.start_apply("--first", "w2")
+
+    w1.wait_at_gate("shop")
+    wait_for(lambda: "its backend shop is changing" in processes.read_log("w2-hooks"), "the balancer waits")
+    assert "# edited" not in w2.read("/srv/edge.conf")
+    w1.open_gate("shop")
+    output.result()
+
+    assert "# edited" in w2.read("/srv/edge.conf")
+    assert site.list_pages("w2") == {"two w1"}

@@ -203,8 +203,11 @@ fn decide(
     if !query.can_await_backends || is_ordered(reports, query) {
         clearance = request.decide(&turns);
     }
-    if clearance.wait.is_none() {
-        clearance.wait = request.find_backend_wait(&turns, unix_time());
+    if clearance.wait.is_none()
+        && let Some(wait) = request.find_sole_backend_wait(&turns, unix_time())
+    {
+        clearance.wait = Some(wait);
+        clearance.hosts = request.count_hosts();
     }
     Ok(clearance)
 }

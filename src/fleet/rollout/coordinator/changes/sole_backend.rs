@@ -24,11 +24,11 @@ const WAIT_SECONDS_MAX: u64 = 600;
 
 impl OrderRequest<'_> {
     /// Returns why a site's balancer must not ask for a turn yet. `now` is the Unix time in seconds.
-    pub(crate) fn find_backend_wait(&self, turns: &Queue<'_>, now: u64) -> Option<OrderWait> {
+    pub(crate) fn find_sole_backend_wait(&self, turns: &Queue<'_>, now: u64) -> Option<OrderWait> {
         let query = self.query;
         let (site, _) = layout::parse_key(query.scope.keys.first()?)?;
         let placement = self.fleet.reports.sites.get(site)?;
-        if !query.can_await_backends || !self.can_delay_edit(site, placement) {
+        if !query.can_await_backends {
             return None;
         }
 
@@ -44,6 +44,7 @@ impl OrderRequest<'_> {
                 && change.since < query.index
                 && can_proceed(&backend, turns)
                 && is_applying(&backend, &change, now)
+                && self.can_delay_edit(site, placement)
             {
                 return Some(OrderWait {
                     index: query.index,

@@ -63,7 +63,7 @@ impl OrderRequest<'_> {
         let sequence = Sequence::new(self);
         let mut clearance = Clearance {
             mistake: sequence.find_mistake(),
-            hosts: u32::try_from(self.fleet.reports.hosts.len()).unwrap_or(u32::MAX),
+            hosts: self.count_hosts(),
             ..Clearance::default()
         };
 
@@ -115,6 +115,10 @@ impl OrderRequest<'_> {
             clearance.wait = discovery_wait;
         }
         clearance
+    }
+
+    pub(crate) fn count_hosts(&self) -> u32 {
+        u32::try_from(self.fleet.reports.hosts.len()).unwrap_or(u32::MAX)
     }
 }
 

@@ -3,14 +3,10 @@
 use super::site::*;
 use crate::fleet::hook_source::HookSource;
 use crate::fleet::rollout::coordinator::{
-    Departure, FleetHooks, KeyChange, Placement, Queue, ReportedHook, ReportedHooks, ReportedSite,
-    ValueChange,
+    Departure, FleetHooks, KeyChange, OrderRequest, Placement, Queue, ReportedHook, ReportedHooks,
+    ReportedSite, ValueChange,
 };
-use crate::fleet::rollout::order::OrderWait;
-
-fn shop() -> Group {
-    Group::of_service("live", "shop")
-}
+use crate::fleet::rollout::order::{OrderQuery, OrderWait};
 
 impl Site {
     /// Returns a fleet in which `a` and `b` run the service, and `c` has only opted in.
@@ -84,9 +80,13 @@ impl Site {
     }
 
     fn send_for_shop(&mut self, host: &str, step: RolloutStep) -> String {
+        self.send_for_service(host, "shop", step)
+    }
+
+    fn send_for_service(&mut self, host: &str, service: &str, step: RolloutStep) -> String {
         let mut change = self.to_change(host, self.revision(), step);
         if let Change::Step { group, .. } = &mut change {
-            *group = shop();
+            *group = Group::of_service("live", service);
         }
         self.apply(&change)
     }
@@ -114,6 +114,55 @@ impl Site {
             host,
         };
         departure.find_wait(&turns)
+    }
+
+    /// Returns a fleet in which a change at the time 0 edits the service on `hosts`, and its balancer on `c`.
+    fn with_edited_balancer(hosts: &str) -> Self {
+        let mut site = Self::new(6, "");
+        let mut placement = place(hosts);
+        placement
+            .services
+            .insert("edge".to_owned(), ["c".to_owned()].into());
+        site.hook_reports.sites.insert("live".to_owned(), placement);
+
+        for host in hosts.split_whitespace() {
+            site.pass_shop(host, 1, 1);
+        }
+        site.report_service("c", "edge", 1).applied = 1;
+        let passed = RolloutStep::Applied { view: 1.to_view() };
+        assert_eq!(site.send_for_service("c", "edge", passed), "ok");
+
+        let change = KeyChange {
+            since: 1,
+            keys: [("/sites/live/hooks/edge".to_owned(), ValueChange::default())].into(),
+            ..KeyChange::default()
+        };
+        site.history.append(change, "/sites/live/hooks/shop", 2);
+        site.wait(1);
+        site
+    }
+
+    fn is_edge_waiting(&self, now: u64) -> bool {
+        let mut query = OrderQuery {
+            hook: "edge".to_owned(),
+            applied: 1,
+            index: 2,
+            can_await_backends: true,
+            ..OrderQuery::default()
+        };
+        query.scope.keys = vec!["/sites/live/services/edge".to_owned()];
+        query.order.backends = vec!["/services/live.shop".to_owned()];
+
+        let state = self.table.state();
+        let request = OrderRequest {
+            fleet: FleetHooks::new(state, &self.hook_reports),
+            history: &self.history,
+            host: "c",
+            query: &query,
+            is_awaited_follower: false,
+        };
+        let wait = request.find_sole_backend_wait(&Queue::new(state, &|_| Vec::new()), now);
+        wait.is_some()
     }
 }
 
@@ -196,6 +245,48 @@ fn a_removed_service_outlasts_its_use_in_a_balancer() {
 
     site.report_service("c", "edge", 2);
     assert_eq!(site.ask_to_retire_shop("a"), None);
+}
+
+#[test]
+fn a_balancer_waits_for_its_sole_backend_within_time_limits() {
+    assert!(!Site::with_edited_balancer("a b").is_edge_waiting(1));
+
+    let mut site = Site::with_edited_balancer("a");
+    assert!(site.is_edge_waiting(29));
+    assert!(!site.is_edge_waiting(30));
+
+    let request = ask(2.to_view(), Condition::Working);
+    assert_eq!(site.send_for_shop("a", request), "ok");
+    assert!(site.is_edge_waiting(599));
+    assert!(!site.is_edge_waiting(600));
+}
+
+#[test]
+fn a_balancer_does_not_wait_if_that_could_block_its_backend() {
+    let events: [fn(&mut Site); 6] = [
+        |site| site.pass_shop("a", 2, 2),
+        |site| site.hook_reports.hosts.get_mut("a").expect("a").is_silent = true,
+        |site| site.report_service("a", "shop", 2).order.wait = Some(OrderWait::default()),
+        |site| {
+            site.report_service("a", "shop", 2).order.backends =
+                vec!["/services/live.edge".to_owned()]
+        },
+        |site| {
+            site.send_for_shop("a", failed(2.to_view(), Phase::Rejected));
+        },
+        |site| {
+            site.send_for_service("c", "edge", ask(2.to_view(), Condition::Working));
+        },
+    ];
+
+    for (number, event) in events.into_iter().enumerate() {
+        let mut site = Site::with_edited_balancer("a");
+        site.report_service("a", "shop", 2);
+        assert!(site.is_edge_waiting(1));
+
+        event(&mut site);
+        assert!(!site.is_edge_waiting(1), "event {number}");
+    }
 }
 
 #[test]

@@ -79,13 +79,12 @@ impl<'a> Transition<'a> {
                 .iter()
                 .filter_map(|hook| hook.site.as_ref())
                 .any(|settings| settings.port.is_some());
-            let restarts = self.changes.iter().any(|change| {
-                change.service == *name
-                    && change.effect.action == Action::Change
-                    && change.effect.has_restart()
-            });
 
-            if restarts && has_port && service.hosts.len() > 1 && !followed.contains(name) {
+            if self.restarts(name)
+                && has_port
+                && service.hosts.len() > 1
+                && !followed.contains(name)
+            {
                 notes.push(format!(
                     "no template uses backends('{name}'), so its hosts may get requests while they restart or fail"
                 ));
@@ -261,6 +260,10 @@ impl<'a> Transition<'a> {
                     .is_some_and(|backend| backend.list_instances(self.input.stored).is_empty())
             {
                 waits.push(format!("{name} waits for the first instance of {followed}; its diff shows the expected ones"));
+            } else if old.is_some()
+                && backend.is_some_and(|backend| self.restarts_only_host(backend))
+            {
+                waits.push(format!("{name} waits for the restart of {followed}, which has only one host; if other turns delay that restart, it can fail the health check of {name}"));
             }
         }
 
@@ -286,6 +289,18 @@ impl<'a> Transition<'a> {
                 ));
             }
         }
+    }
+
+    fn restarts_only_host(&self, service: &ServiceVersion) -> bool {
+        service.hosts.len() == 1 && self.restarts(&service.name)
+    }
+
+    fn restarts(&self, service: &str) -> bool {
+        self.changes.iter().any(|change| {
+            change.service == service
+                && change.effect.action == Action::Change
+                && change.effect.has_restart()
+        })
     }
 
     fn list_hosts(&self, service: &str, action: Action) -> Vec<&'a str> {

@@ -281,6 +281,20 @@ fn an_undefined_variable_has_a_remedy_and_the_line_of_a_similar_one() {
 }
 
 #[test]
+fn an_edited_balancer_waits_for_a_backend_on_one_host() {
+    let mut fleet = Fleet::new();
+    fleet.edit_site("w1, w2", "w1");
+    let (_, wanted) = fleet.try_plan().expect("a valid site");
+    fleet.stored.keys = wanted.keys.into_iter().collect();
+
+    fleet.write("services/edge/files/etc/extra", "new\n");
+    assert!(fleet.plan().waits.is_empty());
+
+    fleet.write(PAGE, "new {{ version }}\n");
+    assert!(fleet.plan().waits[0].starts_with("edge waits for the restart of shop"));
+}
+
+#[test]
 fn an_edited_port_waits_for_the_service_that_leaves_it() {
     let mut fleet = Fleet::new();
     fleet.edit_site("w1, w2", "w1, w2, w3");

@@ -12,25 +12,21 @@ pub(super) struct UnusedVariable {
     pub(super) line: usize,
 }
 
-/// Returns the variable's name if `message` says only that one has no value.
-pub(super) fn parse_name(message: &str) -> Option<&str> {
+/// Returns the template's expression if `message` says only that it has no value.
+pub(super) fn parse_expression(message: &str) -> Option<&str> {
     let quoted = message.strip_prefix(NO_VALUE)?;
-    let name = quoted.strip_prefix(" `")?.strip_suffix('`')?;
-
-    let is_variable = name.chars().all(|c| c.is_alphanumeric() || c == '_');
-    is_variable.then_some(name)
+    let (expression, rest) = quoted.strip_prefix(" `")?.split_once('`')?;
+    rest.is_empty().then_some(expression)
 }
 
-/// Returns an error at each unused definition that resembles the undefined `name`.
-pub(super) fn find_similar(name: &str, unused: &[UnusedVariable]) -> Vec<Diagnostic> {
+/// Returns an error at each unused definition that resembles a name in the undefined `expression`.
+pub(super) fn find_similar(expression: &str, unused: &[UnusedVariable]) -> Vec<Diagnostic> {
     let mut errors = Vec::new();
-    for variable in unused {
-        if is_misspelling(&variable.name, name) {
-            let message = format!(
-                "this defines {}, but a template uses {name}; correct one of the two",
-                variable.name
-            );
-            errors.push(Diagnostic::error(&variable.file, variable.line, message));
+    for UnusedVariable { name, file, line } in unused {
+        let mut words = expression.split(|c: char| !c.is_alphanumeric() && c != '_');
+        if let Some(meant) = words.find(|word| !word.is_empty() && is_misspelling(name, word)) {
+            let message = format!("this defines {name}, but the failing template uses {meant}");
+            errors.push(Diagnostic::error(file, *line, message));
         }
     }
     errors

@@ -308,10 +308,13 @@ impl HostFaults {
             let mut error = fault.locate(compiled);
             error.message += &format!(" (on {})", join_names(hosts.iter().map(String::as_str)));
 
-            if let Some(name) = undefined::parse_name(&fault.message) {
+            if let Some(expression) = undefined::parse_expression(&fault.message) {
                 error.message +=
-                    "; define that variable, or list it under `secrets` in service.yaml";
-                definitions.extend(undefined::find_similar(name, compiled.unused_variables()));
+                    "; correct the name, define it, or list it under `secrets` in service.yaml";
+                definitions.extend(undefined::find_similar(
+                    expression,
+                    compiled.unused_variables(),
+                ));
             }
             errors.push(error);
         }

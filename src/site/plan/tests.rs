@@ -269,15 +269,23 @@ fn an_undefined_variable_has_a_remedy_and_the_line_of_a_similar_one() {
     fleet.edit_site("version: v1, ", "");
     fleet.write("group_vars/web.yml", "timezone: UTC\nverison: v2\n");
 
-    let findings = fleet.try_plan().expect_err("an invalid site");
-    let places = findings
-        .iter()
-        .map(|finding| (finding.file.as_str(), finding.line, finding.is_error));
-    assert_eq!(
-        Vec::from_iter(places),
-        [(PAGE, 1, true), ("group_vars/web.yml", 2, true)]
-    );
-    assert!(findings[0].message.contains("list it under `secrets`"));
+    for template in [
+        "{{ version }}",
+        "{{ version | upper }}",
+        "{{ version.major }}",
+        "{% if version %}{% endif %}",
+    ] {
+        fleet.write(PAGE, template);
+        let findings = fleet.try_plan().expect_err("an invalid site");
+        let places = findings
+            .iter()
+            .map(|finding| (finding.file.as_str(), finding.line, finding.is_error));
+        assert_eq!(
+            Vec::from_iter(places),
+            [(PAGE, 1, true), ("group_vars/web.yml", 2, true)]
+        );
+        assert!(findings[0].message.contains("list it under `secrets`"));
+    }
 }
 
 #[test]

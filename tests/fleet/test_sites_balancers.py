@@ -165,12 +165,18 @@ def test_a_restart_waits_for_the_first_turn_of_a_renamed_balancer(programs, proc
     site, w1, w2, w3 = start_shop(programs, processes)
     before = [host.list_units()["shop"] for host in (w1, w2)]
 
+    site.write_shop(prepare=to_gate("deploy"))
     site.write_edge(prepare=to_gate("front"))
     (site.path / "services/edge").rename(site.path / "services/front")
     site.place("two", shop=["w1", "w2"], front=["w3"])
     with site.under_traffic("w3"):
+        w1.close_gate("deploy")
         w3.close_gate("front")
         output = site.start_apply("--first", "w1")
+
+        # Hold the backend until the handover. Before that, the old balancer would drop it, and so allow its restart.
+        w3.wait_at_gate("front")
+        w1.open_gate("deploy")
         wait_for(lambda: "front on w3" in processes.read_log("w1-hooks"), "the backend waits for its balancer")
         assert [host.list_units()["shop"] for host in (w1, w2)] == before
 

@@ -104,10 +104,15 @@ pub(in crate::agent::hook) async fn run(
     let feed = feeds.subscribe(&client, &plan.watched_subjects(), relisting);
 
     notify.update(&plan.name, |status| {
-        // An edited balancer stays a follower throughout, or a backend could stop unnoticed.
+        // An edited or renamed balancer stays a follower throughout, or a backend could stop unnoticed.
         if plan.hook.site.is_none() || plan.list_instance_prefixes(true).is_empty() {
             status.follower = to_follower(&plan);
             status.following = None;
+        } else if status.follower.is_none() && !plan.hook.backends().is_empty() {
+            status.follower = Some(Balancer::to_follower(
+                &plan,
+                plan.list_instance_prefixes(false),
+            ));
         }
         status.progress = Some(to_progress(&plan));
     });

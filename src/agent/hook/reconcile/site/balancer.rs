@@ -77,12 +77,10 @@ impl Balancer {
 
         notify.update(&plan.name, |status| {
             status.following = Some(Following::default());
-            status.follower = Some(FollowerFacts {
-                api: plan.subject.api,
-                keys: prefixes.values().cloned().collect(),
-                recursive: true,
-                ..FollowerFacts::default()
-            });
+            status.follower = Some(Self::to_follower(
+                plan,
+                prefixes.values().cloned().collect(),
+            ));
         });
 
         let subjects = prefixes.values().map(|key| Subject {
@@ -112,6 +110,19 @@ impl Balancer {
             notify: Rc::clone(notify),
             _watching: watching,
         })
+    }
+
+    /// Describes a follower of the instances below `prefixes` that has confirmed nothing yet.
+    pub(in crate::agent::hook::reconcile) fn to_follower(
+        plan: &StatePlan,
+        prefixes: Vec<String>,
+    ) -> FollowerFacts {
+        FollowerFacts {
+            api: plan.subject.api,
+            keys: prefixes,
+            recursive: true,
+            ..FollowerFacts::default()
+        }
     }
 
     /// Returns whether the last good files list instances, and following them is not failing.

@@ -245,4 +245,4 @@ def test_an_idle_watch_keeps_up_with_the_history(site):
     for _ in range(10):
         site.write({f"/other/{number}": "x" for number in range(100)})
 
-    wait_for(lambda: site.host.read_status().get("index", 0) > 900, "the hook passes the events of other keys", interval=0.5)
+    wait_for(lambda: (site.host.read_status().get("index") or 0) > 900, "the hook passes the events of other keys", interval=0.5)

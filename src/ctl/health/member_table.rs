@@ -144,52 +144,54 @@ fn format_table(all: &[MemberStatus]) -> String {
         "ID",
         "CLUSTER-VERSION",
     ];
-    let rows: Vec<[String; 12]> = all
-        .iter()
-        .map(|member| {
-            let Some(state) = &member.state else {
-                let mut row: [String; 12] = Default::default();
-                row[0].clone_from(&member.name);
-                row[1] = member.absence.to_owned();
-                row[10].clone_from(&member.id);
-                return row;
-            };
-            let alarms = if state.alarms.is_empty() {
-                "none".to_owned()
-            } else {
-                state.alarms.join(",")
-            };
-            let if_known = |text| {
-                if member.error.is_none() {
-                    text
-                } else {
-                    "-".to_owned()
-                }
-            };
-            [
-                member.name.clone(),
-                state.state.to_owned(),
-                state.term.to_string(),
-                state.raft_index.to_string(),
-                state.lag.to_string(),
-                if_known(table::format_bytes(state.store_bytes)),
-                if_known(table::format_bytes(state.disk_free_bytes)),
-                if_known(alarms),
-                format_uptime(state.uptime),
-                state.version.clone(),
-                member.id.clone(),
-                if_known(format!(
-                    "{}/{}",
-                    state.cluster_version, state.supported_cluster_version
-                )),
-            ]
-        })
-        .collect();
+    let rows = Vec::from_iter(all.iter().map(to_row));
+
     let errors = all.iter().filter_map(|member| {
         let error = member.error.as_ref()?;
         Some(format!("{}: {error}\n", member.name))
     });
     table::aligned(head, &rows) + &errors.collect::<String>()
+}
+
+fn to_row(member: &MemberStatus) -> [String; 12] {
+    let Some(state) = &member.state else {
+        let mut row: [String; 12] = Default::default();
+        row[0].clone_from(&member.name);
+        row[1] = member.absence.to_owned();
+        row[10].clone_from(&member.id);
+        return row;
+    };
+
+    let alarms = if state.alarms.is_empty() {
+        "none".to_owned()
+    } else {
+        state.alarms.join(",")
+    };
+    let if_known = |text| {
+        if member.error.is_none() {
+            text
+        } else {
+            "-".to_owned()
+        }
+    };
+
+    [
+        member.name.clone(),
+        state.state.to_owned(),
+        state.term.to_string(),
+        state.raft_index.to_string(),
+        state.lag.to_string(),
+        if_known(table::format_bytes(state.store_bytes)),
+        if_known(table::format_bytes(state.disk_free_bytes)),
+        if_known(alarms),
+        format_uptime(state.uptime),
+        state.version.clone(),
+        member.id.clone(),
+        if_known(format!(
+            "{}/{}",
+            state.cluster_version, state.supported_cluster_version
+        )),
+    ]
 }
 
 /// The two largest units, such as `3d4h`.

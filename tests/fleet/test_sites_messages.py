@@ -1,6 +1,7 @@
 """What `apply` and `history` print about a site's faults and long paths. Needs root."""
 
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from fixture.balanced import to_gate
@@ -112,6 +113,29 @@ def test_a_host_that_catches_up_during_an_apply_has_changed(site):
     site.power_off("w2")
     site.power_on("w2")
     assert site.apply() == {"w1": "unchanged", "w2": "unchanged"}
+
+
+def test_an_apply_waits_for_a_host_that_returns_meanwhile(site):
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web", "slow"]}, "all-hosts": {"hosts": ["w1", "w2"], "services": ["motd"]}})
+    site.write_service("slow", {"/srv/slow": "one\n"}, check=to_gate("slow"))
+    site.write_service("motd", {"/srv/motd": "one\n"})
+    site.apply()
+    site.ctl("host", "drain", "w2")
+    site.write("services/motd/files/srv/motd", "two\n")
+    site.apply()
+
+    # This change does not concern w2, which still lacks the previous one.
+    site.write("services/slow/files/srv/slow", "two\n")
+    gate = site.hosts["w1"].root / "run/slow.closed"
+    gate.touch()
+    with ThreadPoolExecutor() as pool:
+        applying = pool.submit(site.apply)
+        wait_for(gate.with_suffix(".reached").exists, "w1 waits at the gate")
+        site.ctl("host", "resume", "w2")
+        gate.unlink()
+
+    assert site.hosts["w2"].read("/srv/motd") == "two\n"
+    assert applying.result() == {"w1": "changed", "w2": "changed"}
 
 
 def test_the_history_counts_paths_that_are_too_wide(site):

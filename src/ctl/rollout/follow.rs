@@ -122,8 +122,11 @@ impl AwaitedHooks {
 
         let mut lagging = LaggingHooks::default();
         lagging.add_unfinished(progress.list_lagging());
+        lagging.add_absent(&progress.behind);
+
         let mut behind = LaggingHooks::default();
         behind.add_unfinished(&progress.behind);
+        behind.add_absent(&progress.behind);
 
         Ok(Self {
             rollouts,

@@ -15,6 +15,14 @@ impl LaggingHooks {
         self.0.extend(unfinished.map(to_id));
     }
 
+    /// Adds the hooks of silent and drained hosts. They count only if their host returns.
+    pub(super) fn add_absent(&mut self, hooks: &[HookResult]) {
+        let absent = hooks
+            .iter()
+            .filter(|hook| matches!(hook.stage, HookStage::Silent | HookStage::Drained));
+        self.0.extend(absent.map(to_id));
+    }
+
     pub(super) fn has_rollout(&self, group: &Group) -> bool {
         self.0.iter().any(|(lagging, _)| lagging == group)
     }

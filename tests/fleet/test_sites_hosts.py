@@ -1,5 +1,7 @@
 """A site beside its hosts' own units and disks. Needs root."""
 
+import contextlib
+
 import pytest
 from fixture.balanced import BalancedSite
 from fixture.processes import wait_for
@@ -11,6 +13,9 @@ HOSTS = ["w1", "w2"]
 PACKAGED = """[Service]
 ExecStart=/bin/sh -c 'test -e /srv/packaged.conf || exec sleep infinity; exec nginx -e stderr -c /srv/shop.conf'
 """
+
+# A server to which other services can add routes.
+SHARED = "server { listen 127.0.0.1:{{ edge_port }}; include /srv/*.route; return 200 original; }"
 
 
 @pytest.fixture
@@ -32,6 +37,15 @@ def switch_to_package(site, **settings):
     site.write("services/shop/service.yaml", {"restart": "packaged", "port": "{{ shop_port }}", "healthy-for": 0, **settings})
 
 
+def wait_for_page(site, page):
+    def has_page():
+        with contextlib.suppress(ConnectionError):
+            return site.fetch("w1") == (200, page)
+        return False
+
+    wait_for(has_page, f"w1 serves {page}")
+
+
 @pytest.mark.parametrize("was_running", [False, True])
 def test_a_failed_switch_returns_the_port_to_the_old_unit(site, was_running):
     switch_to_package(site, health="test {{ inventory_hostname }} = w1", **{"health-timeout": 8})
@@ -50,6 +64,29 @@ def test_a_failed_switch_returns_the_port_to_the_old_unit(site, was_running):
         assert int(host.read("/run/shop.pid")) == host.list_units()["shop"]
     assert (w1.root / "run/enabled.packaged.service").exists()
     assert (w2.root / "run/enabled.packaged.service").exists() == was_running
+
+
+@pytest.mark.parametrize(("verb", "was_running"), [("reload", True), ("restart", True), ("restart", False)])
+def test_a_shared_unit_drops_the_files_of_a_failed_switch(site, verb, was_running):
+    w1 = site.hosts["w1"]
+    site.place(shop=["w1"], edge=["w1"])
+    site.write_service("shop", {"/srv/page": "one"})
+    site.write_nginx("edge", SHARED, restart="edge")
+    site.apply()
+    old_pid = w1.list_units()["edge"]
+    if not was_running:
+        w1.run("systemctl", "stop", "edge")
+
+    # The check fails only after the test has seen the new route.
+    site.write("services/shop/files/srv/shop.route", "return 200 switched;\n")
+    site.write("services/shop/service.yaml", {verb: "edge", "health": "test ! -e /run/broken", "health-timeout": 5, "healthy-for": 60})
+    output = site.start_apply(status=FAILED)
+    wait_for_page(site, "switched")
+    (w1.root / "run/broken").touch()
+
+    assert "was undone" in output.result()
+    wait_for_page(site, "original")
+    assert (w1.list_units()["edge"] == old_pid) == (verb == "reload")
 
 
 def test_a_unit_keeps_running_after_a_rejected_switch_and_after_a_deliberate_return(site):

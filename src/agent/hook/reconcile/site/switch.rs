@@ -51,12 +51,13 @@ impl Attempt {
                 continue;
             }
 
-            if reversal != UnitReversal::Reload && is_shared(&self.plan.state, unit) {
-                self.log(&format!(
-                    "warning: leaving {unit} as it is, because another service uses it"
-                ));
-                continue;
-            }
+            // A unit that another service uses must keep running, but not with the failed files.
+            let stops = matches!(reversal, UnitReversal::Stop | UnitReversal::Disable);
+            let reversal = if stops && is_shared(&self.plan.state, unit) {
+                UnitReversal::Restart
+            } else {
+                reversal
+            };
 
             match self.reverse_switch(unit, reversal).await {
                 Ok(()) => {}

@@ -260,10 +260,8 @@ impl<'a> Transition<'a> {
                     .is_some_and(|backend| backend.list_instances(self.input.stored).is_empty())
             {
                 waits.push(format!("{name} waits for the first instance of {followed}; its diff shows the expected ones"));
-            } else if old.is_some()
-                && backend.is_some_and(|backend| self.restarts_only_host(backend))
-            {
-                waits.push(format!("{name} waits for the restart of {followed}, which has only one host; if other turns delay that restart, it can fail the health check of {name}"));
+            } else if let (Some(old), Some(backend)) = (old, backend) {
+                waits.extend(self.describe_sole_backend_wait(old, backend));
             }
         }
 
@@ -291,8 +289,35 @@ impl<'a> Transition<'a> {
         }
     }
 
-    fn restarts_only_host(&self, service: &ServiceVersion) -> bool {
-        service.hosts.len() == 1 && self.restarts(&service.name)
+    /// Says whether a changing balancer waits for `backend`, if that restarts on its only host.
+    fn describe_sole_backend_wait(
+        &self,
+        old_balancer: &ServiceVersion,
+        backend: &ServiceVersion,
+    ) -> Option<String> {
+        let name = &old_balancer.name;
+        let followed = &backend.name;
+        if backend.hosts.len() != 1 || !self.restarts(followed) {
+            return None;
+        }
+
+        let gains_host = !self.list_hosts(name, Action::Add).is_empty();
+        if !gains_host && self.list_hosts(name, Action::Change).is_empty() {
+            return None;
+        }
+
+        let backend_host_loses_service = self.changes.iter().any(|change| {
+            change.effect.action == Action::Remove
+                && backend.hosts.keys().any(|host| change.hosts.contains(host))
+        });
+        if gains_host || backend_host_loses_service || old_balancer.list_followed().is_empty() {
+            return Some(format!(
+                "{name} might not wait for the restart of {followed}, which has only one host; apply their changes separately, or that restart can fail the health check of {name}"
+            ));
+        }
+        Some(format!(
+            "{name} waits for the restart of {followed}, which has only one host; if other turns delay that restart, it can fail the health check of {name}"
+        ))
     }
 
     fn restarts(&self, service: &str) -> bool {

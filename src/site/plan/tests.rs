@@ -300,6 +300,10 @@ fn an_edited_balancer_waits_for_a_backend_on_one_host() {
 
     fleet.write(PAGE, "new {{ version }}\n");
     assert!(fleet.plan().waits[0].starts_with("edge waits for the restart of shop"));
+
+    let with_new_host = SITE.replace("w1, w2", "w1").replace("[w3]", "[w2, w3]");
+    fleet.write("site.yaml", &with_new_host);
+    assert!(fleet.plan().waits[0].starts_with("edge might not wait for the restart of shop"));
 }
 
 #[test]

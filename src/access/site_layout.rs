@@ -11,6 +11,9 @@ pub(crate) const SITES_PREFIX: &str = "/sites";
 /// The text before a site's name where the history has the name of a keys file.
 pub(crate) const FILE_LABEL: &str = "site:";
 
+/// The directory in which a site installs its announcers.
+pub(crate) const UNIT_DIRECTORY: &str = "/etc/systemd/system";
+
 const NAME_BYTES_MAX: usize = 30;
 
 /// Returns whether `name` is valid for a site, a group or a service.

@@ -136,7 +136,8 @@ fn build_files(site: &str, resolved: &Resolved<'_>, values: &Values<'_>) -> Vec<
 
     if let Some(unit) = values.unit() {
         let dest = format!(
-            "/etc/systemd/system/{}",
+            "{}/{}",
+            layout::UNIT_DIRECTORY,
             layout::announcer_unit(site, service.name)
         );
         let prefix = layout::instances_prefix(site, service.name);

@@ -8,7 +8,7 @@ use tonic::Code;
 
 use super::keyspace::{AnnounceFailure, Entry};
 use crate::client::{Client, HookKeysError, v3};
-use crate::fleet::site::layout::{announcer_unit, parse_instance_key};
+use crate::fleet::site::layout::{UNIT_DIRECTORY, announcer_unit, parse_instance_key};
 
 /// Refuses `entry` if an apply or an undo has taken its service from this host. A restored or
 /// rebuilt cluster refuses nothing before its next apply.
@@ -17,7 +17,7 @@ pub(super) async fn check(client: &Client, entry: Entry<'_>) -> Result<(), Annou
         return Ok(());
     };
     // Require the site's unit, because a hand-written announcer may also have a key of this form.
-    let unit_file = Path::new("/etc/systemd/system").join(announcer_unit(site, service));
+    let unit_file = Path::new(UNIT_DIRECTORY).join(announcer_unit(site, service));
     if !unit_file.exists() {
         return Ok(());
     }

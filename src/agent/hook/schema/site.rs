@@ -6,11 +6,9 @@ use std::path::{Path, PathBuf};
 
 use super::field::{self, Expected, as_integer, as_name, expected, require};
 use super::template::{self, optional};
+use crate::fleet::site::layout::UNIT_DIRECTORY;
 use crate::template::quote::is_name;
 use crate::yaml::node::{Node, Value};
-
-/// The directory in which a site installs its announcers.
-pub(crate) const UNIT_DIRECTORY: &str = "/etc/systemd/system";
 
 /// The settings of a hook that implements one service of a site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

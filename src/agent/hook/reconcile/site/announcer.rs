@@ -8,9 +8,11 @@ use crate::agent::hook::reconcile::owned_units::{ANNOUNCER, has_systemd, list_ow
 use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
 use crate::agent::hook::reconcile::storage::site::AnnouncerUnit;
-use crate::agent::hook::schema::site::{UNIT_DIRECTORY, is_announcer_path};
+use crate::agent::hook::schema::site::is_announcer_path;
 use crate::agent::unit::run_systemctl;
-use crate::fleet::site::layout::{announcer_unit, instances_prefix, parse_instance_key};
+use crate::fleet::site::layout::{
+    UNIT_DIRECTORY, announcer_unit, instances_prefix, parse_instance_key,
+};
 
 impl StatePlan {
     /// Returns whether a change of `dest` concerns only an announcer, and so needs no command.

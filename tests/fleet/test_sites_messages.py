@@ -115,13 +115,14 @@ def test_a_host_that_catches_up_during_an_apply_has_changed(site):
     assert site.apply() == {"w1": "unchanged", "w2": "unchanged"}
 
 
-def test_an_apply_waits_for_a_host_that_returns_meanwhile(site):
+def apply_while_w2_returns(site, status):
+    """Let w2 miss a change of motd, and resume it during the next apply. Its check fails if it has /run/broken."""
     site.write_groups({"web": {"hosts": ["w1"], "services": ["web", "slow"]}, "all-hosts": {"hosts": ["w1", "w2"], "services": ["motd"]}})
     site.write_service("slow", {"/srv/slow": "one\n"}, check=to_gate("slow"))
     site.write_service("motd", {"/srv/motd": "one\n"})
     site.apply()
     site.ctl("host", "drain", "w2")
-    site.write("services/motd/files/srv/motd", "two\n")
+    site.write_service("motd", {"/srv/motd": "two\n"}, check="test ! -e /run/broken")
     site.apply()
 
     # This change does not concern w2, which still lacks the previous one.
@@ -129,13 +130,22 @@ def test_an_apply_waits_for_a_host_that_returns_meanwhile(site):
     gate = site.hosts["w1"].root / "run/slow.closed"
     gate.touch()
     with ThreadPoolExecutor() as pool:
-        applying = pool.submit(site.apply)
+        applying = pool.submit(site.ctl, "apply", ".", status=status)
         wait_for(gate.with_suffix(".reached").exists, "w1 waits at the gate")
         site.ctl("host", "resume", "w2")
         gate.unlink()
+    return applying.result()
 
+
+def test_a_host_that_returns_during_an_apply_has_changed(site):
+    assert "w1  changed    slow\nw2  changed    motd\n" in apply_while_w2_returns(site, status=0)
     assert site.hosts["w2"].read("/srv/motd") == "two\n"
-    assert applying.result() == {"w1": "changed", "w2": "changed"}
+
+
+def test_a_host_that_returns_and_cannot_catch_up_fails_the_apply(site):
+    (site.hosts["w2"].root / "run/broken").touch()
+    assert "motd (site production): failed on w2: check: exit 1" in apply_while_w2_returns(site, status=FAILED)
+    assert site.hosts["w2"].read("/srv/motd") == "one\n"
 
 
 def test_the_history_counts_paths_that_are_too_wide(site):

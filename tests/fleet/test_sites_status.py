@@ -171,10 +171,14 @@ def test_a_halt(site, page):
     # An apply of the halted values lists neither host as applied.
     site.write("services/shop/files/srv/shop", "bad")
     printed = site.ctl("apply", ".", status=FAILED)
-    write_by_hand(site, "first")
     states = re.findall(r"^shop \(site production\): w[12]: (.*)", printed, re.MULTILINE)
     assert states, printed
     assert "applied" not in states, printed
+
+    commands = list_commands(wait_for_status(site, "shop halted 2/2"))
+    assert commands[0] == "etcdctl apply ."
+    site.write("services/shop/files/srv/shop", "first")
+    follow(site, commands, "apply")
 
 
 def test_a_failed_health_check_has_that_name(site, page):

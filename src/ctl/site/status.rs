@@ -13,7 +13,7 @@ use crate::ctl::terminal::table;
 use crate::ctl::{Exit, GlobalOptions, Output};
 use crate::fleet::report::Level;
 use crate::fleet::rollout::advice::quote;
-use crate::fleet::services::view::{Finding, ListedService, ServiceView, Version};
+use crate::fleet::services::view::{Advice, Finding, ListedService, ServiceView, Version};
 use crate::site::{Header, read_name_and_members};
 
 /// The number of lines that are printed from the end of a failed step's output.
@@ -26,6 +26,8 @@ pub(in crate::ctl) struct SiteScreen {
     header: Header,
     /// The start of a command that reaches this site from the current directory.
     program: String,
+    /// The command that applies this site, which takes the path as its argument.
+    apply_command: String,
 }
 
 impl SiteScreen {
@@ -42,6 +44,7 @@ impl SiteScreen {
         Ok(Self {
             header: read_name_and_members(&file)?,
             program,
+            apply_command: format!("etcdctl apply {}", quote(&path.to_string_lossy())),
         })
     }
 
@@ -63,7 +66,9 @@ impl SiteScreen {
             .iter_mut()
             .flat_map(|finding| &mut finding.advice)
         {
-            if let Some(rest) = advice.command.strip_prefix("etcdctl ") {
+            if advice.command == Advice::APPLY {
+                advice.command.clone_from(&self.apply_command);
+            } else if let Some(rest) = advice.command.strip_prefix("etcdctl ") {
                 advice.command = format!("{} {rest}", self.program);
             }
         }

@@ -107,6 +107,11 @@ fn explain_halt(service: &ServiceFacts, rollout: &ListedRollout, halt: &ListedHa
             "to take the change back",
             format_undo(change.version.change),
         );
+    } else if halt.is_undo_futile && service.site.is_some() {
+        finding = finding.advise(
+            "to apply a version of the site that works",
+            Advice::APPLY.to_owned(),
+        );
     }
     finding.advise_details(&halt.host).advise(
         "to try the same values again after a repair",

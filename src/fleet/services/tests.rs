@@ -175,7 +175,7 @@ fn a_host_in_its_turn_and_a_standby_are_not_down() {
 fn a_halt_advises_undo_first_unless_an_undo_has_failed() {
     for (undoes, expected) in [
         (None, "etcdctl undo 2 --wait"),
-        (Some(1), "etcdctl host show h1"),
+        (Some(1), "etcdctl apply DIR"),
     ] {
         let mut service = shop(|host| host.hook = Some(hook(HookStage::Failed, 11)));
         service.changes.insert(0, change(2, undoes));

@@ -61,6 +61,11 @@ pub(crate) struct Advice {
     pub(crate) command: String,
 }
 
+impl Advice {
+    /// The command that applies a site. It has a placeholder, because only a client knows the path.
+    pub(crate) const APPLY: &str = "etcdctl apply DIR";
+}
+
 impl ServiceHost {
     /// The state of a reporting host whose instance is stopped or unhealthy outside a turn.
     pub(crate) const DOWN: &str = "down";

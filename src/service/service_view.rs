@@ -298,6 +298,7 @@ impl Survey<'_> {
                 .filter(|group| group.hook == *name)
                 .count()
                 > 1,
+            is_removed: placement.is_some_and(|placement| !placement.services.contains_key(name)),
             hosts,
             rollouts: rollouts.cloned().collect(),
             changes: changes.filter_map(|(_, facts)| facts.clone()).collect(),

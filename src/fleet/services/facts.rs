@@ -13,6 +13,8 @@ pub(crate) struct ServiceFacts {
     pub(crate) site: Option<String>,
     /// Whether several rollouts of the cluster have this name, so that a command needs the key.
     pub(crate) is_ambiguous: bool,
+    /// Whether its site no longer has the service.
+    pub(crate) is_removed: bool,
     pub(crate) hosts: BTreeMap<String, HostFacts>,
     pub(crate) rollouts: Vec<ListedRollout>,
     /// The recorded changes of its keys, newest first.

@@ -20,6 +20,12 @@ pub(crate) fn summarize(services: &[ServiceFacts]) -> ServiceView {
             Some(_) | None => service.name.clone(),
         };
         let own = list_findings(service);
+
+        // A host's report can still mention a service that all hosts have retired.
+        if service.is_removed && service.hosts.is_empty() && own.is_empty() {
+            continue;
+        }
+
         let level = own.iter().map(|(_, finding)| finding.level).max();
         view.services
             .push(list_service(service, level.unwrap_or(Level::Ok)));

@@ -142,6 +142,24 @@ fn a_backend_that_a_balancer_holds_up_points_to_that_balancer() {
 }
 
 #[test]
+fn a_removed_service_is_listed_until_its_last_host_has_left() {
+    let mut service = shop(|host| host.is_leaving = true);
+    service.hosts.remove("h2");
+    service.is_removed = true;
+    assert_eq!(to_row(service.clone()), "changing 0/0 leaving");
+
+    service.hosts.clear();
+    assert!(
+        summarize(std::slice::from_ref(&service))
+            .services
+            .is_empty()
+    );
+
+    service.is_removed = false;
+    assert_eq!(summarize(&[service]).services[0].state, "no hosts");
+}
+
+#[test]
 fn a_single_host_decides_the_state() {
     for (mut service, expected) in [
         (shop(kill), "down 0/1 down"),

@@ -322,12 +322,16 @@ fn explain_wait(name: &str, blocker: &ListedBlocker) -> Finding {
 /// Describes the change that hosts are applying or waiting for.
 fn explain_progress(service: &ServiceFacts) -> Option<Finding> {
     let mut pending: Vec<(&String, &HookState)> = Vec::new();
+    let mut postponed: usize = 0;
     for (name, host) in &service.hosts {
         if let Some(hook) = &host.hook
-            && hook.stage.is_pending()
             && host.find_absence().is_none()
         {
-            pending.push((name, hook));
+            if hook.stage.is_pending() {
+                pending.push((name, hook));
+            } else if hook.awaited_balancer.is_some() {
+                postponed += 1;
+            }
         }
     }
     if pending.is_empty() || service.is_halted() {
@@ -343,7 +347,7 @@ fn explain_progress(service: &ServiceFacts) -> Option<Finding> {
     };
     let mut text = format!(
         "{subject} is in progress, with {} to go",
-        counted(pending.len(), "host", "hosts")
+        counted(pending.len() + postponed, "host", "hosts")
     );
     if let Some((name, reason)) = pending
         .iter()

@@ -127,7 +127,7 @@ fn health_needs_a_current_report_a_passing_check_and_the_key() {
 
 #[test]
 fn a_backend_that_a_balancer_holds_up_points_to_that_balancer() {
-    let service = shop(|host| {
+    let mut service = shop(|host| {
         host.hook = Some(HookState {
             awaited_balancer: Some("lb".to_owned()),
             ..hook(HookStage::Unable, 11)
@@ -135,9 +135,13 @@ fn a_backend_that_a_balancer_holds_up_points_to_that_balancer() {
     });
 
     assert_eq!(to_row(service.clone()), "stuck 2/2 stuck");
+
+    service.hosts.get_mut("h2").expect("h2").hook = Some(hook(HookStage::Changing, 11));
+    let view = summarize(&[service]);
+    assert_eq!(list_commands(&view), ["etcdctl host show lb"]);
     assert_eq!(
-        list_commands(&summarize(&[service])),
-        ["etcdctl host show lb"]
+        view.findings[1].text,
+        "a rollout is in progress, with 2 hosts to go"
     );
 }
 

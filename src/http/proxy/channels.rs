@@ -1,6 +1,7 @@
 //! A connection of HTTP/2 from a proxy to a member, which the requests of both APIs share.
 
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -32,6 +33,9 @@ const CONNECTION_WINDOW: u32 = 1 << 30;
 /// The time after which responses to other requests no longer extend a timeout.
 const BUSY_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// The calls that leave a lock held if their cancellation reaches the member too late.
+const LOCKING_CALLS: [&str; 2] = ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"];
+
 /// The body of a plain request, or of a gRPC call.
 type RequestBody = UnsyncBoxBody<Bytes, Status>;
 
@@ -41,6 +45,8 @@ pub(super) struct Channel {
     /// The cluster id that the member has named.
     pub(super) cluster: String,
     sender: SendRequest<RequestBody>,
+    /// Whether writes are delayed to save packets. The first of the [`LOCKING_CALLS`] ends that.
+    is_coalescing: Arc<AtomicBool>,
     state: watch::Sender<State>,
     /// The time at which the last head of a response arrived.
     last_response: Mutex<Instant>,
@@ -63,6 +69,9 @@ impl Channel {
         time_limit: Duration,
         on_close: Arc<Notify>,
     ) -> io::Result<Self> {
+        let is_coalescing = Arc::new(AtomicBool::new(true));
+        let stream = Coalescing::new(stream, Arc::clone(&is_coalescing));
+
         let (sender, driver) = Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(time_limit * 2)
@@ -71,7 +80,7 @@ impl Channel {
             .initial_connection_window_size(CONNECTION_WINDOW)
             // Late events for cancelled watches count as such errors, and must not end the other watches.
             .max_local_error_reset_streams(None)
-            .handshake(TokioIo::new(Coalescing::new(stream)))
+            .handshake(TokioIo::new(stream))
             .await
             .map_err(io::Error::other)?;
 
@@ -83,6 +92,7 @@ impl Channel {
             member: member.clone(),
             cluster: String::new(),
             sender,
+            is_coalescing,
             state: watch::Sender::new(State::Open),
             last_response: Mutex::new(Instant::now()),
         })
@@ -106,6 +116,10 @@ impl Channel {
         &self,
         mut request: Request<RequestBody>,
     ) -> Result<Response<Incoming>, SendError> {
+        if LOCKING_CALLS.contains(&request.uri().path()) {
+            self.is_coalescing.store(false, Ordering::Relaxed);
+        }
+
         let origin = if self.member.is_socket() {
             "http://localhost".to_owned()
         } else {

@@ -5,6 +5,8 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -12,19 +14,21 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// A stream that lets the other ready tasks run before its first write after a flush. It buffers nothing.
 pub(super) struct Coalescing<S> {
     stream: S,
+    is_enabled: Arc<AtomicBool>,
     has_yielded: bool,
 }
 
 impl<S> Coalescing<S> {
-    pub(super) fn new(stream: S) -> Self {
+    pub(super) fn new(stream: S, is_enabled: Arc<AtomicBool>) -> Self {
         Self {
             stream,
+            is_enabled,
             has_yielded: false,
         }
     }
 
     fn poll_yield(&mut self, context: &Context<'_>) -> Poll<()> {
-        if self.has_yielded {
+        if self.has_yielded || !self.is_enabled.load(Ordering::Relaxed) {
             return Poll::Ready(());
         }
 
@@ -86,7 +90,8 @@ mod tests {
 
     #[test]
     fn only_the_first_write_after_a_flush_yields() {
-        let mut writer = Coalescing::new(Vec::<u8>::new());
+        let is_enabled = Arc::new(AtomicBool::new(true));
+        let mut writer = Coalescing::new(Vec::<u8>::new(), Arc::clone(&is_enabled));
         for _ in 0..2 {
             assert!(writer.write_all(b"a").now_or_never().is_none());
             assert!(writer.write_all(b"ab").now_or_never().is_some());
@@ -94,5 +99,8 @@ mod tests {
             assert!(writer.flush().now_or_never().is_some());
         }
         assert_eq!(writer.stream, b"abcabc");
+
+        is_enabled.store(false, Ordering::Relaxed);
+        assert!(writer.write_all(b"d").now_or_never().is_some());
     }
 }

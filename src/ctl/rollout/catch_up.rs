@@ -30,19 +30,19 @@ impl LaggingHooks {
     ) -> Result<Option<String>, Exit> {
         let mut last_pending = Instant::now();
 
-        while !self.0.is_empty() {
+        while !self.hooks.is_empty() {
             let progress = awaited.fetch_present(session, deadline).await?;
             let mut hooks = progress.list_lagging().to_vec();
-            hooks.retain(|hook| is_unfinished(hook.stage) && self.0.contains(&to_id(hook)));
+            hooks.retain(|hook| is_unfinished(hook.stage) && self.hooks.contains(&to_id(hook)));
 
             // A hook has caught up if the member lists it as finished, or knows that it is gone.
             let mut remaining = BTreeSet::from_iter(hooks.iter().map(to_id));
             if progress.lacks_reports {
                 let listed = BTreeSet::from_iter(progress.hooks.iter().map(to_id));
-                remaining.extend(self.0.difference(&listed).cloned());
+                remaining.extend(self.hooks.difference(&listed).cloned());
             }
-            if remaining.len() < self.0.len() {
-                self.0 = remaining;
+            if remaining.len() < self.hooks.len() {
+                self.hooks = remaining;
                 deadline.note_progress();
                 continue;
             }
@@ -79,7 +79,7 @@ impl LaggingHooks {
         session: &Session,
         awaited: &AwaitedHooks,
     ) -> Result<Vec<HookResult>, RecordError> {
-        if self.0.is_empty() {
+        if self.hooks.is_empty() {
             return Ok(Vec::new());
         }
         let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));

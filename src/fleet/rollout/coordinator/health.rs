@@ -182,8 +182,15 @@ fn remember(state: &mut FleetState, host: &str, key: &str, instance: ServiceInst
 }
 
 fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
+    let is_in_site = || {
+        state
+            .hooks_of(host)
+            .any(|(group, _)| group.to_site().is_some())
+    };
     let is_silent = match evidence.observed.hosts.get(host) {
         Some(report) => report.is_silent(),
+        // A site's host always reports while it runs, so only a report ends its silence.
+        None if state.is_silent(host) && is_in_site() => true,
         // There is no report, for example because all members have restarted and lost their
         // reports. Treat the host as silent if it is known to have sent one before.
         None => state

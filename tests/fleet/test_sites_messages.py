@@ -148,6 +148,33 @@ def test_a_host_that_returns_and_cannot_catch_up_fails_the_apply(site):
     assert site.hosts["w2"].read("/srv/motd") == "one\n"
 
 
+def test_a_dead_host_is_left_out_after_a_members_restart_and_when_it_is_forgotten(site):
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web", "slow"]}, "all-hosts": {"hosts": ["w1", "w2"], "services": ["motd"]}})
+    site.write_service("slow", {"/srv/slow": "one\n"}, check=to_gate("slow"))
+    site.write_service("motd", {"/srv/motd": "one\n"})
+    site.apply()
+    site.power_off("w2")
+    site.write("services/motd/files/srv/motd", "two\n")
+    site.apply()
+
+    # The only member loses the last report of w2.
+    site.member.stop()
+    site.fleet.start_member(site.member).wait_until_served()
+    wait_for(lambda: "w1" in site.list_joined("production"), "w1 reports again")
+    site.write("services/slow/files/srv/slow", "two\n")
+    assert site.apply() == {"w1": "changed", "w2": "unchanged"}
+
+    site.write("services/slow/files/srv/slow", "three\n")
+    gate = site.hosts["w1"].root / "run/slow.closed"
+    gate.touch()
+    with ThreadPoolExecutor() as pool:
+        applying = pool.submit(site.apply)
+        wait_for(gate.with_suffix(".reached").exists, "w1 waits at the gate")
+        site.ctl("host", "forget", "w2")
+        gate.unlink()
+    assert applying.result() == {"w1": "changed", "w2": "unchanged"}
+
+
 def test_the_history_counts_paths_that_are_too_wide(site):
     for name in "abc":
         site.write(f"services/web/files/srv/{name * 30}", "one\n")

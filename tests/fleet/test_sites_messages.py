@@ -153,14 +153,14 @@ def test_a_dead_host_is_left_out_after_a_members_restart_and_when_it_is_forgotte
     site.write_service("slow", {"/srv/slow": "one\n"}, check=to_gate("slow"))
     site.write_service("motd", {"/srv/motd": "one\n"})
     site.apply()
-    site.power_off("w2")
-    site.write("services/motd/files/srv/motd", "two\n")
-    site.apply()
 
-    # The only member loses the last report of w2.
+    # The only member loses the last report of w2, and never sees that host fall silent.
     site.member.stop()
+    site.power_off("w2")
     site.fleet.start_member(site.member).wait_until_served()
     wait_for(lambda: "w1" in site.list_joined("production"), "w1 reports again")
+    site.write("services/motd/files/srv/motd", "two\n")
+    assert site.apply() == {"w1": "changed", "w2": "unknown"}
     site.write("services/slow/files/srv/slow", "two\n")
     assert site.apply() == {"w1": "changed", "w2": "unchanged"}
 

@@ -61,16 +61,7 @@ pub(super) fn observe(state: &mut FleetState, evidence: &Evidence<'_>, timers: &
     }
 
     let before = state.clone();
-    let participants = before
-        .rollouts
-        .values()
-        .flat_map(|rollout| rollout.participants.keys());
-    let hosts: BTreeSet<&str> = before
-        .hosts
-        .keys()
-        .chain(participants)
-        .map(String::as_str)
-        .collect();
+    let hosts = list_hosts(&before);
     learn_from_keys(state, evidence, &hosts);
 
     for host in hosts {
@@ -182,20 +173,11 @@ fn remember(state: &mut FleetState, host: &str, key: &str, instance: ServiceInst
 }
 
 fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) {
-    let is_in_site = || {
-        state
-            .hooks_of(host)
-            .any(|(group, _)| group.to_site().is_some())
-    };
     let is_silent = match evidence.observed.hosts.get(host) {
         Some(report) => report.is_silent(),
-        // A site's host always reports while it runs, so only a report ends its silence.
-        None if state.is_silent(host) && is_in_site() => true,
         // There is no report, for example because all members have restarted and lost their
         // reports. Treat the host as silent if it is known to have sent one before.
-        None => state
-            .instances_of(host)
-            .any(|(_, instance)| instance.is_reported),
+        None => has_reported_before(state, host),
     };
     let has_records = state.hooks_of(host).next().is_some()
         || state.hosts.get(host).is_some_and(|record| {
@@ -218,6 +200,35 @@ fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) 
         state.update_host(host, |record| record.reboot = None);
         state.update_hooks(host, None, Participant::suspend_request);
     }
+}
+
+/// Lists the hosts that have a record, or take part in a rollout.
+fn list_hosts(state: &FleetState) -> BTreeSet<&str> {
+    let participants = state
+        .rollouts
+        .values()
+        .flat_map(|rollout| rollout.participants.keys());
+    state
+        .hosts
+        .keys()
+        .chain(participants)
+        .map(String::as_str)
+        .collect()
+}
+
+/// Lists the hosts that would become silent if their reports were missing.
+pub(super) fn list_reporting_hosts(state: &FleetState) -> impl Iterator<Item = &str> {
+    list_hosts(state)
+        .into_iter()
+        .filter(|host| !state.is_silent(host) && has_reported_before(state, host))
+}
+
+/// Returns whether the records prove that `host` sends reports. Every host of a site does.
+fn has_reported_before(state: &FleetState, host: &str) -> bool {
+    let mut hooks = state.hooks_of(host);
+    let mut instances = state.instances_of(host);
+    hooks.any(|(group, _)| group.to_site().is_some())
+        || instances.any(|(_, instance)| instance.is_reported)
 }
 
 /// Records which of a host's hooks are not running, and suspends their requests for a turn.

@@ -199,10 +199,8 @@ impl Coordinator {
         // that wait once every expected host has reported, or after the timeout `SILENCE`.
         if !self.has_fresh_reports {
             let is_missing =
-                |host: &String| observed.hosts.get(host).is_none_or(ObservedHost::is_silent);
-            let lacks_report = state.hosts.iter().any(|(name, host)| {
-                let is_expected =
-                    !host.is_silent && host.instances.values().any(|instance| instance.is_reported);
+                |host: &str| observed.hosts.get(host).is_none_or(ObservedHost::is_silent);
+            let lacks_follower = state.hosts.iter().any(|(name, host)| {
                 let mut failing_followers = host
                     .instances
                     .values()
@@ -211,9 +209,11 @@ impl Coordinator {
                     .followers
                     .values()
                     .any(|follower| follower.presence == FollowerPresence::Running);
-                (is_expected || has_running_follower) && is_missing(name)
+                has_running_follower && is_missing(name)
                     || failing_followers.any(|follower| is_missing(&follower.host))
             });
+            let lacks_report =
+                lacks_follower || health::list_reporting_hosts(state).any(is_missing);
             self.has_fresh_reports = !lacks_report || now >= self.started + SILENCE;
         }
     }

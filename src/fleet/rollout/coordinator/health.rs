@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use super::hook_reports::HookReports;
 use super::observations::{AnnouncerState, Evidence, ObservedHost, ObservedService, SILENCE};
 use super::timers::{Timer, Timers};
 use crate::fleet::rollout::change::RECORDS_MAX;
@@ -177,7 +178,7 @@ fn observe_silence(state: &mut FleetState, evidence: &Evidence<'_>, host: &str) 
         Some(report) => report.is_silent(),
         // There is no report, for example because all members have restarted and lost their
         // reports. Treat the host as silent if it is known to have sent one before.
-        None => has_reported_before(state, host),
+        None => has_reported_before(state, evidence.observed.hook_reports, host),
     };
     let has_records = state.hooks_of(host).next().is_some()
         || state.hosts.get(host).is_some_and(|record| {
@@ -217,17 +218,23 @@ fn list_hosts(state: &FleetState) -> BTreeSet<&str> {
 }
 
 /// Lists the hosts that would become silent if their reports were missing.
-pub(super) fn list_reporting_hosts(state: &FleetState) -> impl Iterator<Item = &str> {
+pub(super) fn list_reporting_hosts<'a>(
+    state: &'a FleetState,
+    reports: &HookReports,
+) -> impl Iterator<Item = &'a str> {
     list_hosts(state)
         .into_iter()
-        .filter(|host| !state.is_silent(host) && has_reported_before(state, host))
+        .filter(|host| !state.is_silent(host) && has_reported_before(state, reports, host))
 }
 
 /// Returns whether the records prove that `host` sends reports. Every host of a site does.
-fn has_reported_before(state: &FleetState, host: &str) -> bool {
-    let mut hooks = state.hooks_of(host);
+fn has_reported_before(state: &FleetState, reports: &HookReports, host: &str) -> bool {
+    // Require the site to exist, because a hand-written hook may also have a key of that form.
+    let mut sites = state
+        .hooks_of(host)
+        .filter_map(|(group, _)| group.to_site());
     let mut instances = state.instances_of(host);
-    hooks.any(|(group, _)| group.to_site().is_some())
+    sites.any(|site| reports.sites.contains_key(site))
         || instances.any(|(_, instance)| instance.is_reported)
 }
 

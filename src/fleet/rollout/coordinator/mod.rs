@@ -212,8 +212,8 @@ impl Coordinator {
                 has_running_follower && is_missing(name)
                     || failing_followers.any(|follower| is_missing(&follower.host))
             });
-            let lacks_report =
-                lacks_follower || health::list_reporting_hosts(state).any(is_missing);
+            let lacks_report = lacks_follower
+                || health::list_reporting_hosts(state, observed.hook_reports).any(is_missing);
             self.has_fresh_reports = !lacks_report || now >= self.started + SILENCE;
         }
     }

@@ -3,8 +3,8 @@
 use super::site::*;
 use crate::fleet::hook_source::HookSource;
 use crate::fleet::rollout::coordinator::{
-    Departure, FleetHooks, KeyChange, OrderRequest, Placement, Queue, ReportedHook, ReportedHooks,
-    ReportedSite, ValueChange,
+    Coordinator, Departure, FleetHooks, KeyChange, OrderRequest, Placement, Queue, ReportedHook,
+    ReportedHooks, ReportedSite, ValueChange,
 };
 use crate::fleet::rollout::order::{OrderQuery, OrderWait};
 
@@ -307,5 +307,26 @@ fn other_hosts_wait_until_the_chosen_one_has_passed_or_is_silent() {
             site.pass_shop(first, 2, 2);
         }
         assert_eq!(site.send_for_shop("a", request), "ok");
+    }
+}
+
+#[test]
+fn a_new_leader_waits_for_a_sites_host_before_it_counts_as_silent() {
+    for has_site in [true, false] {
+        let mut site = Site::new(6, "");
+        site.pass_shop("a", 1, 1);
+        if has_site {
+            site.hook_reports
+                .sites
+                .insert("live".to_owned(), place("a"));
+        }
+
+        site.coordinator = Coordinator::default();
+        site.wait(9);
+        assert!(!site.table.state().is_silent("a"));
+
+        // Without the site, the hook is hand-written, and its host may be unable to report.
+        site.wait(2);
+        assert_eq!(site.table.state().is_silent("a"), has_site);
     }
 }

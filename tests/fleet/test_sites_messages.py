@@ -115,26 +115,35 @@ def test_a_host_that_catches_up_during_an_apply_has_changed(site):
     assert site.apply() == {"w1": "unchanged", "w2": "unchanged"}
 
 
-def apply_while_w2_returns(site, status):
-    """Let w2 miss a change of motd, and resume it during the next apply. Its check fails if it has /run/broken."""
+def add_slow_and_motd(site):
     site.write_groups({"web": {"hosts": ["w1"], "services": ["web", "slow"]}, "all-hosts": {"hosts": ["w1", "w2"], "services": ["motd"]}})
     site.write_service("slow", {"/srv/slow": "one\n"}, check=to_gate("slow"))
     site.write_service("motd", {"/srv/motd": "one\n"})
     site.apply()
+
+
+def change_w2_during_apply(site, verb, apply):
+    """Run `etcdctl host VERB w2` while `apply` waits for the service slow on w1. Return the result of `apply`."""
+    gate = site.hosts["w1"].root / "run/slow.closed"
+    gate.touch()
+    with ThreadPoolExecutor() as pool:
+        applying = pool.submit(apply)
+        wait_for(gate.with_suffix(".reached").exists, "w1 waits at the gate")
+        site.ctl("host", verb, "w2")
+        gate.unlink()
+    return applying.result()
+
+
+def apply_while_w2_returns(site, status):
+    """Let w2 miss a change of motd, and resume it during the next apply. Its check fails if it has /run/broken."""
+    add_slow_and_motd(site)
     site.ctl("host", "drain", "w2")
     site.write_service("motd", {"/srv/motd": "two\n"}, check="test ! -e /run/broken")
     site.apply()
 
     # This change does not concern w2, which still lacks the previous one.
     site.write("services/slow/files/srv/slow", "two\n")
-    gate = site.hosts["w1"].root / "run/slow.closed"
-    gate.touch()
-    with ThreadPoolExecutor() as pool:
-        applying = pool.submit(site.ctl, "apply", ".", status=status)
-        wait_for(gate.with_suffix(".reached").exists, "w1 waits at the gate")
-        site.ctl("host", "resume", "w2")
-        gate.unlink()
-    return applying.result()
+    return change_w2_during_apply(site, "resume", lambda: site.ctl("apply", ".", status=status))
 
 
 def test_a_host_that_returns_during_an_apply_has_changed(site):
@@ -149,10 +158,7 @@ def test_a_host_that_returns_and_cannot_catch_up_fails_the_apply(site):
 
 
 def test_a_dead_host_is_left_out_after_a_members_restart_and_when_it_is_forgotten(site):
-    site.write_groups({"web": {"hosts": ["w1"], "services": ["web", "slow"]}, "all-hosts": {"hosts": ["w1", "w2"], "services": ["motd"]}})
-    site.write_service("slow", {"/srv/slow": "one\n"}, check=to_gate("slow"))
-    site.write_service("motd", {"/srv/motd": "one\n"})
-    site.apply()
+    add_slow_and_motd(site)
 
     # The only member loses the last report of w2, and never sees that host fall silent.
     site.member.stop()
@@ -165,14 +171,7 @@ def test_a_dead_host_is_left_out_after_a_members_restart_and_when_it_is_forgotte
     assert site.apply() == {"w1": "changed", "w2": "unchanged"}
 
     site.write("services/slow/files/srv/slow", "three\n")
-    gate = site.hosts["w1"].root / "run/slow.closed"
-    gate.touch()
-    with ThreadPoolExecutor() as pool:
-        applying = pool.submit(site.apply)
-        wait_for(gate.with_suffix(".reached").exists, "w1 waits at the gate")
-        site.ctl("host", "forget", "w2")
-        gate.unlink()
-    assert applying.result() == {"w1": "changed", "w2": "unchanged"}
+    assert change_w2_during_apply(site, "forget", site.apply) == {"w1": "changed", "w2": "unchanged"}
 
 
 def test_the_history_counts_paths_that_are_too_wide(site):

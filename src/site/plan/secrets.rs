@@ -68,7 +68,7 @@ pub(super) fn check(compiled: &Compiled, supplied: &Layer) -> Vec<Diagnostic> {
         }
 
         let problem = if !is_used {
-            "is not stored, because no service in a group lists it in `secrets`"
+            "is not stored, because no service on a host lists it in `secrets`"
         } else if *value == VarValue::Null {
             "has no value; give it one, or omit it to keep the stored value"
         } else if value.find_unusable().is_some() {

@@ -17,6 +17,8 @@ write_files:
           name: $hostname
           addr: 10.0.0.11:4001
           peer-addr: 10.0.0.11:7001
+          bind-addr: [10.0.0.11, 127.0.0.1]
+          peer-bind-addr: 10.0.0.11
         units:
           - name: etcd.service
             command: start

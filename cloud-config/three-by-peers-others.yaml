@@ -18,6 +18,8 @@ write_files:
           name: $hostname
           addr: 10.0.0.12:4001
           peer-addr: 10.0.0.12:7001
+          bind-addr: [10.0.0.12, 127.0.0.1]
+          peer-bind-addr: 10.0.0.12
           peers: [10.0.0.11:7001, 10.0.0.13:7001]
           max-retry-attempts: 10
         units:

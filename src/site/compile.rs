@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
+use super::checks::{Check, Policy, Release};
 use super::diagnostic::{Diagnostic, Findings};
 use super::document::Names;
 use super::failure::{HostFailure, Origins};
@@ -16,7 +17,7 @@ use super::service::{Service, read_services};
 use super::sources::{SITE_FILE, Sources};
 use super::undefined::UnusedVariable;
 use super::variables::{Variables, locate_computed, read_mappings, refuse_encrypted};
-use super::{conflicts, foreign, slips, unread};
+use super::{conflicts, foreign, siblings, slips, unread};
 use crate::fleet::history::{APPLY_BYTES_MAX, ByteString};
 use crate::fleet::site::{Assignment, Assignments, layout};
 use crate::template::sandbox::Batch;
@@ -35,6 +36,9 @@ pub(crate) struct Compiled {
     /// The secrets that each of those services lists, if it lists any.
     pub(crate) secrets: BTreeMap<String, BTreeSet<String>>,
     pub(crate) warnings: Vec<Diagnostic>,
+    pub(crate) policy: Policy,
+    /// The release whose warnings `--strict` refuses.
+    pub(crate) checks: Release,
     places: Places,
 }
 
@@ -100,6 +104,14 @@ pub(crate) fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
         &used.map(String::as_str).collect(),
         &mut findings,
     );
+    siblings::check(
+        sources,
+        &inventory,
+        &variables,
+        &mappings,
+        &resolved,
+        &mut findings,
+    );
     unread::check(sources, &services, &mut findings);
     findings.check()?;
 
@@ -112,9 +124,9 @@ pub(crate) fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     }
     conflicts::check(&compiled.header, &resolved, &mut findings);
     compiled.check_size(&mut findings);
-    findings.check()?;
 
-    compiled.warnings = findings.to_sorted();
+    compiled.warnings = findings.check()?;
+    compiled.policy = findings.policy;
     Ok(compiled)
 }
 
@@ -147,7 +159,12 @@ fn check_names(
             "{} also describes the site {}; choose another `name`",
             other.file, other.header.name
         );
-        findings.error(&inventory.file, inventory.name_line, message);
+        findings.report(
+            Check::DuplicateSiteName,
+            &inventory.file,
+            inventory.name_line,
+            message,
+        );
     }
 }
 
@@ -164,7 +181,7 @@ fn check_listed(
             let message = format!(
                 "no group has {name} in its `services`; add it to one, which may have `hosts: []`, or delete services/{name}"
             );
-            findings.error(&service.file, 1, message);
+            findings.report(Check::UnlistedService, &service.file, 1, message);
         }
     }
 }
@@ -249,6 +266,8 @@ impl Compiled {
             keys: BTreeMap::new(),
             secrets: BTreeMap::new(),
             warnings: Vec::new(),
+            policy: Policy::default(),
+            checks: inventory.checks,
             places: Places {
                 site_file: inventory.file,
                 hosts: inventory.lines,
@@ -325,7 +344,7 @@ impl Compiled {
                 APPLY_BYTES_MAX >> 20,
                 size.div_ceil(1024)
             );
-            findings.error(&self.places.keys[key], 1, message);
+            findings.report(Check::SiteSize, &self.places.keys[key], 1, message);
         }
     }
 }

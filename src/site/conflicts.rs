@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::checks::Check;
 use super::diagnostic::Findings;
 use super::inventory::{Header, parse_member_address};
 use super::paths::{Content, ManagedPath};
@@ -41,7 +42,7 @@ fn check_paths(services: &Services<'_>, findings: &mut Findings) {
                         "{host} also gets {dest} from {}; keep the path in one service",
                         other_path.file
                     );
-                    findings.error(&path.file, path.line, message);
+                    findings.report(Check::PathConflict, &path.file, path.line, message);
                 }
             }
 
@@ -56,7 +57,7 @@ fn check_paths(services: &Services<'_>, findings: &mut Findings) {
                             "{dest} is below {parent}, which is no directory in {}:{}; move one of them",
                             outer.file, outer.line
                         );
-                        findings.error(&path.file, path.line, message);
+                        findings.report(Check::PathConflict, &path.file, path.line, message);
                     }
                 }
             }
@@ -88,7 +89,9 @@ fn check_ports(header: &Header, services: &Services<'_>, findings: &mut Findings
             {
                 let message =
                     format!("etcd uses port {port} on the member {target}; choose another port");
-                resolved.service.refuse("port", message, findings);
+                resolved
+                    .service
+                    .report(Check::PortConflict, "port", message, findings);
             }
 
             let (other, unit) = *listeners
@@ -97,7 +100,8 @@ fn check_ports(header: &Header, services: &Services<'_>, findings: &mut Findings
             if unit != values.unit() {
                 let first = services[other].service;
                 for (service, rival) in [(resolved.service, other), (first, *name)] {
-                    service.refuse(
+                    service.report(
+                        Check::PortConflict,
                         "port",
                         format!(
                             "{rival} also uses port {port} on {target}; change one of the ports"
@@ -117,7 +121,7 @@ fn check_backends(balancer: &Resolved<'_>, services: &Services<'_>, findings: &m
         let message = format!(
             "{file}:{line} calls backends(), so all its hosts would restart together; use `reload`"
         );
-        service.refuse("restart", message, findings);
+        service.report(Check::InvalidBackends, "restart", message, findings);
 
         let problem = match services.get(name.as_str()) {
             None => format!(
@@ -138,7 +142,12 @@ fn check_backends(balancer: &Resolved<'_>, services: &Services<'_>, findings: &m
             }
             Some(_) => continue,
         };
-        findings.error(file, *line, format!("backends('{name}'): {problem}"));
+        findings.report(
+            Check::InvalidBackends,
+            file,
+            *line,
+            format!("backends('{name}'): {problem}"),
+        );
     }
 }
 

@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
+use super::checks::{Check, Extent, Policy, Release};
+use super::document::read_names;
+use crate::yaml::node::Node;
 use crate::yaml::report::escape_controls;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -10,7 +13,8 @@ pub(crate) struct Diagnostic {
     /// The path of the file, relative to the site's directory.
     pub(crate) file: String,
     pub(crate) line: usize,
-    pub(crate) is_error: bool,
+    /// The check that has found the mistake. An error in the format, or a failure on a host, has none.
+    pub(crate) check: Option<Check>,
     pub(crate) message: String,
 }
 
@@ -19,25 +23,67 @@ pub(crate) struct Diagnostic {
 pub(super) struct Findings {
     diagnostics: Vec<Diagnostic>,
     ignored_files: BTreeSet<String>,
+    /// The exemptions read so far. They also apply to earlier diagnostics.
+    pub(super) policy: Policy,
 }
 
 impl Diagnostic {
-    pub(super) fn error(file: &str, line: usize, message: impl Into<String>) -> Self {
+    pub(crate) fn new(check: Check, file: &str, line: usize, message: impl Into<String>) -> Self {
+        Self::error(file, line, message).with_check(check)
+    }
+
+    /// Creates an error that has no name, because nothing could exempt it.
+    pub(crate) fn error(file: &str, line: usize, message: impl Into<String>) -> Self {
         Self {
             file: file.to_owned(),
             line: line.max(1),
-            is_error: true,
+            check: None,
             message: message.into(),
         }
+    }
+
+    pub(crate) fn with_check(self, check: Check) -> Self {
+        Self {
+            check: Some(check),
+            ..self
+        }
+    }
+
+    pub(crate) fn is_error(&self) -> bool {
+        self.check.is_none_or(Check::is_error)
+    }
+
+    /// Returns a note on how to allow this, if that is possible.
+    pub(crate) fn describe_exemption(&self) -> Option<String> {
+        let name = self.check.filter(|check| check.can_allow())?.name();
+        let place = if self.file.starts_with("services/") {
+            "service.yaml"
+        } else {
+            "the site file"
+        };
+        Some(format!(
+            "note: if you mean it, add `allow: [{name}]` to {place}"
+        ))
+    }
+
+    /// Returns whether `--strict` refuses this in a site that has opted in to the checks of `release`.
+    pub(crate) fn fails_strict(&self, release: Release) -> bool {
+        self.check
+            .is_none_or(|check| check.is_error() || check.since() <= release)
     }
 }
 
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let file = escape_controls(&self.file);
-        let severity = if self.is_error { "error" } else { "warning" };
+        let severity = if self.is_error() { "error" } else { "warning" };
         let message = escape_controls(&self.message);
-        write!(f, "{file}:{}: {severity}: {message}", self.line)
+        write!(f, "{file}:{}: {severity}: {message}", self.line)?;
+
+        match self.check {
+            Some(check) => write!(f, " [{}]", check.name()),
+            None => Ok(()),
+        }
     }
 }
 
@@ -47,6 +93,25 @@ impl Findings {
         self.ignored_files.extend(files);
     }
 
+    /// Exempts `extent` from the checks in the setting `allow` of `section`.
+    pub(super) fn read_allow(&mut self, section: &Node, extent: &Extent) {
+        let names = read_names(section, "allow");
+        for check in Check::list_allowable().filter(|check| names.contains_key(check.name())) {
+            self.policy.allow(check, extent.clone());
+        }
+    }
+
+    pub(super) fn report(
+        &mut self,
+        check: Check,
+        file: &str,
+        line: usize,
+        message: impl Into<String>,
+    ) {
+        self.add(Diagnostic::new(check, file, line, message));
+    }
+
+    /// Adds an error in the format.
     pub(super) fn error(&mut self, file: &str, line: usize, message: impl Into<String>) {
         self.add(Diagnostic::error(file, line, message));
     }
@@ -62,30 +127,12 @@ impl Findings {
         None
     }
 
-    pub(super) fn warn(&mut self, file: &str, line: usize, message: impl Into<String>) {
-        self.add(Diagnostic {
-            is_error: false,
-            ..Diagnostic::error(file, line, message)
-        });
-    }
-
-    /// Fails with all diagnostics if one of them is an error.
-    pub(super) fn check(&self) -> Result<(), Vec<Diagnostic>> {
-        if self
-            .diagnostics
-            .iter()
-            .any(|diagnostic| diagnostic.is_error)
-        {
-            return Err(self.to_sorted());
-        }
-        Ok(())
-    }
-
-    pub(super) fn to_sorted(&self) -> Vec<Diagnostic> {
+    /// Returns the warnings in order, or fails with all diagnostics if one of them is an error.
+    pub(super) fn check(&self) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
         let mut sorted = self.diagnostics.clone();
         sorted.sort();
         sorted.dedup();
-        sorted
+        self.policy.judge(sorted)
     }
 
     fn add(&mut self, diagnostic: Diagnostic) {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::checks::Check;
 use super::diagnostic::Findings;
 use super::settings::{Kind, Setting, Shape, has_template};
 use super::sources::Sources;
@@ -112,13 +113,21 @@ impl Document {
         findings: &mut Findings,
     ) {
         let is_string = node.plain().is_none();
-        if node
-            .scalar()
-            .and_then(|text| kind.normalize(text, is_string))
-            .is_none()
-        {
-            self.report(what, node, kind.describe(), findings);
+        let Some(text) = node.scalar() else {
+            return self.report(what, node, kind.describe(), findings);
+        };
+        if kind.normalize(text, is_string).is_some() {
+            return;
         }
+
+        let mut message = format!("{what}: {}", kind.explain(text));
+        if kind == Kind::Check {
+            message += &match Check::from_name(text) {
+                Some(_) => String::from("; that check has no exemption"),
+                None => suggestion(text, Check::list_allowable().map(Check::name)),
+            };
+        }
+        findings.error(&self.file, node.position.line, message);
     }
 
     fn check_table(&self, what: &str, node: &Node, table: &[Setting], findings: &mut Findings) {

@@ -4,9 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::checks::{Extent, Release};
 use super::diagnostic::Findings;
 use super::document::{Document, Names, read_names, read_pairs};
-use super::settings::{Kind, SITE};
+use super::settings::{Kind, SITE, SITE_REQUIRED};
 use super::sources::{Sources, is_yaml};
 use crate::cluster::{Address, InvalidAddress};
 use crate::yaml::node::Node;
@@ -37,6 +38,8 @@ pub(super) struct Inventory {
     pub(super) file: String,
     pub(super) name_line: usize,
     pub(super) header: Header,
+    /// The release whose warnings `--strict` refuses.
+    pub(super) checks: Release,
     /// The groups, always including [`ALL`].
     pub(super) groups: BTreeMap<String, Group>,
     /// The groups of each target, with the lowest precedence first.
@@ -84,20 +87,17 @@ impl Inventory {
         };
         let root = &document.root;
 
-        for setting in SITE
-            .iter()
-            .filter(|setting| root.get(setting.name).is_none())
-        {
-            findings.error(
-                file,
-                1,
-                format!("the required setting `{}` is missing", setting.name),
-            );
+        for name in SITE_REQUIRED.iter().filter(|name| root.get(name).is_none()) {
+            findings.error(file, 1, format!("the required setting `{name}` is missing"));
         }
         if let Some(name) = root.get("name") {
             inventory.header.name = name.scalar().unwrap_or_default().to_owned();
             inventory.name_line = name.position.line;
         }
+
+        findings.read_allow(root, &Extent::Site);
+        let checks = root.get("checks").and_then(Node::scalar);
+        inventory.checks = checks.and_then(Release::parse).unwrap_or_default();
 
         for (key, section) in read_pairs(root, "groups") {
             document.check_literal("a group", key, Kind::Group, findings);
@@ -165,6 +165,11 @@ impl Inventory {
         groups
             .flat_map(|group| group.targets.iter().cloned())
             .collect()
+    }
+
+    /// Returns whether two groups are the same, or one contains the other.
+    pub(super) fn are_related(&self, left: &str, right: &str) -> bool {
+        self.list_family(left).contains(&right) || self.list_family(right).contains(&left)
     }
 
     /// Lists the groups with their named hosts, in the order of Ansible's `groups`.
@@ -382,7 +387,7 @@ impl Inventory {
     }
 }
 
-/// Returns whether YAML or JSON, which may be invalid, lacks at most one setting of a site file.
+/// Returns whether YAML or JSON, which may be invalid, lacks at most one required setting of a site file.
 fn is_like_site_file(text: &str) -> bool {
     let has = |name: &str| {
         text.contains(&format!("\"{name}\":"))
@@ -390,7 +395,7 @@ fn is_like_site_file(text: &str) -> bool {
                 .lines()
                 .any(|line| line.split(':').next() == Some(name))
     };
-    SITE.iter().filter(|setting| !has(setting.name)).count() <= 1
+    SITE_REQUIRED.iter().filter(|name| !has(name)).count() <= 1
 }
 
 /// Lists the words outside comments.

@@ -7,16 +7,19 @@
 
 mod announcer;
 mod ansible_config;
+mod checks;
 mod compile;
 mod conflicts;
 mod content;
 mod diagnostic;
 mod document;
 mod failure;
+mod folding;
 mod foreign;
 mod hook;
 mod inventory;
 mod load;
+mod loops;
 mod nginx;
 mod paths;
 pub(crate) mod plan;
@@ -24,6 +27,7 @@ mod resolve;
 mod schema;
 mod service;
 mod settings;
+mod siblings;
 mod slips;
 mod sources;
 mod spelling;
@@ -36,6 +40,7 @@ mod variables;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use checks::{Check, Release};
 pub(crate) use compile::{Compiled, Place, compile};
 pub(crate) use diagnostic::Diagnostic;
 pub(crate) use failure::HostFailure;

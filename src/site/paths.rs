@@ -1,7 +1,8 @@
 //! The paths that a service manages on its hosts: its `files/` directory, and the setting `files`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::checks::{Check, Extent};
 use super::diagnostic::{Findings, find_line};
 use super::document::{Document, read_pairs};
 use super::settings::{Kind, is_path};
@@ -56,6 +57,7 @@ pub(super) fn read_paths<'s>(
                 (&document.file, key.position.line),
                 findings,
             );
+            read_allow(&document.file, key, section, paths.get(dest), findings);
         }
     }
 
@@ -64,10 +66,27 @@ pub(super) fn read_paths<'s>(
             let message = format!(
                 "{dest} is read-only for etcd-hooks.service, unless a drop-in sets ReadWritePaths; use /etc, /opt or /usr/local"
             );
-            findings.warn(&path.file, path.line, message);
+            findings.report(Check::ReadOnlyPath, &path.file, path.line, message);
         }
     }
     paths
+}
+
+/// Exempts a path's entry in the setting `files`, and its file, from the checks that the entry allows.
+fn read_allow(
+    file: &str,
+    key: &Node,
+    section: &Node,
+    path: Option<&ManagedPath<'_>>,
+    findings: &mut Findings,
+) {
+    let nodes = section.children().chain([key]);
+    let lines = BTreeSet::from_iter(nodes.map(|node| node.position.line));
+    findings.read_allow(section, &Extent::Lines(file.to_owned(), lines));
+
+    if let Some(path) = path.filter(|path| matches!(path.content, Content::File { .. })) {
+        findings.read_allow(section, &Extent::File(path.file.clone()));
+    }
 }
 
 fn read_files<'s>(sources: &'s Sources, directory: &str, findings: &mut Findings) -> Paths<'s> {
@@ -75,7 +94,8 @@ fn read_files<'s>(sources: &'s Sources, directory: &str, findings: &mut Findings
     for name in sources.list_below(directory) {
         let file = format!("{directory}/{name}");
         if is_leftover(name) {
-            findings.warn(
+            findings.report(
+                Check::SkippedFile,
                 &file,
                 1,
                 "skipped, because the name is that of a backup or a temporary file",
@@ -87,12 +107,14 @@ fn read_files<'s>(sources: &'s Sources, directory: &str, findings: &mut Findings
         if !is_path(&dest) {
             findings.error(&file, 1, "a file's name cannot be empty, or have a variable or a control character; rename the file");
         } else if name.split('/').any(|part| part.trim() != part) {
-            findings.error(
+            findings.report(
+                Check::PaddedFileName,
                 &file,
                 1,
                 "a name in the path begins or ends with a space; rename it",
             );
-        } else if let Some(other) = paths.get(&dest) {
+        }
+        if let Some(other) = paths.get(&dest) {
             findings.error(
                 &file,
                 1,
@@ -105,21 +127,22 @@ fn read_files<'s>(sources: &'s Sources, directory: &str, findings: &mut Findings
         let is_template = name.ends_with(".j2");
         if let Some(text) = text {
             check_text(&file, text, is_template, findings);
+        } else if is_template {
+            let message =
+                "a template must be UTF-8; convert it, or remove .j2 from its name to copy it";
+            findings.error(&file, find_invalid_line(&source.bytes), message);
         } else if dest.starts_with("/etc/")
             && matches!(
                 source.bytes.as_slice(),
                 [0xff, 0xfe, _, 0, ..] | [0xfe, 0xff, 0, ..]
             )
         {
-            findings.error(
+            findings.report(
+                Check::Utf16File,
                 &file,
                 1,
                 "the file is UTF-16, which programs on Linux do not read; save it as UTF-8",
             );
-        } else if is_template {
-            let message =
-                "a template must be UTF-8; convert it, or remove .j2 from its name to copy it";
-            findings.error(&file, find_invalid_line(&source.bytes), message);
         }
 
         let template = if is_template { text } else { None };
@@ -145,7 +168,8 @@ fn read_files<'s>(sources: &'s Sources, directory: &str, findings: &mut Findings
 fn check_text(file: &str, text: &str, is_template: bool, findings: &mut Findings) {
     let has_marker = |marker: &str| text.lines().any(|line| line.starts_with(marker));
     if has_marker("<<<<<<< ") && has_marker(">>>>>>> ") {
-        findings.error(
+        findings.report(
+            Check::MergeConflict,
             file,
             find_line(text, "<<<<<<< "),
             "the file has a merge conflict; resolve it",
@@ -153,7 +177,8 @@ fn check_text(file: &str, text: &str, is_template: bool, findings: &mut Findings
     }
 
     if text.starts_with("version https://git-lfs.github.com/spec/") {
-        findings.error(
+        findings.report(
+            Check::LfsPointer,
             file,
             1,
             "this is only a pointer of Git LFS; run git lfs pull",
@@ -164,16 +189,17 @@ fn check_text(file: &str, text: &str, is_template: bool, findings: &mut Findings
     let is_read_by_system =
         file.contains("/files/etc/") || text.trim_start_matches(BOM).starts_with("#!");
     if (is_read_by_system || is_template) && text.starts_with(BOM) {
-        findings.warn(file, 1, "the file begins with a byte order mark, which most programs misread; save it without one");
+        findings.report(Check::ByteOrderMark, file, 1, "the file begins with a byte order mark, which most programs misread; save it without one");
     }
 
     // A stored HTTP response, such as an error file of HAProxy, needs its CRLF.
     let is_http_response = text.starts_with("HTTP/1.");
     if is_read_by_system && !is_template && !is_http_response && text.contains("\r\n") {
-        findings.warn(file, 1, "the file is copied with its CRLF line ends, which most programs misread; save it with LF");
+        findings.report(Check::CarriageReturn, file, 1, "the file is copied with its CRLF line ends, which most programs misread; save it with LF");
     }
     if is_read_by_system && !is_template && text.contains('\r') && !text.contains('\n') {
-        findings.warn(
+        findings.report(
+            Check::CarriageReturn,
             file,
             1,
             "the file has CR line ends, which most programs read as one line; save it with LF",

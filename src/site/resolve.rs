@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::checks::Check;
 use super::diagnostic::{Findings, find_line};
 use super::inventory::Inventory;
 use super::paths::Content;
 use super::service::{Field, Service};
 use super::syntax::explain_template;
-use super::tags;
 use super::variables::Variables;
+use super::{loops, tags};
 use crate::template::engine::RenderError;
 use crate::template::site::{SiteVars, VarValue, evaluate, scan};
-use crate::yaml::report::quoted;
 
 /// The parts of a site that all its services share.
 pub(super) struct Scope<'a> {
@@ -134,6 +134,15 @@ fn scan_templates<'a>(
             }
         };
 
+        loops::check(
+            &path.file,
+            text,
+            &uses,
+            vars,
+            |line| line.unwrap_or(1),
+            findings,
+        );
+
         for secret in &uses.secrets {
             if service.secrets.contains_key(secret) {
                 usage.private_paths.insert(dest.as_str());
@@ -142,7 +151,12 @@ fn scan_templates<'a>(
                     "{secret} is a secret that this service does not list; add it to `secrets` in {}",
                     service.file
                 );
-                findings.error(&path.file, find_line(text, secret), message);
+                findings.report(
+                    Check::UnlistedSecret,
+                    &path.file,
+                    find_line(text, secret),
+                    message,
+                );
             }
         }
         for backend in uses.backends {
@@ -179,6 +193,9 @@ fn scan_settings(
                 );
             }
         };
+
+        let locate = |line| service.locate(field, line);
+        loops::check(&service.file, &field.text, &uses, vars, locate, findings);
 
         let input = match uses.secrets.first() {
             Some(secret) => format!("the secret {secret}"),
@@ -223,14 +240,11 @@ fn evaluate_settings<'a>(
                 .as_deref()
                 .and_then(|text| field.kind.normalize(text, is_string))
             else {
-                let found = text
-                    .as_deref()
-                    .map_or_else(|| String::from("no single value"), quoted);
-                let message = format!(
-                    "`{}` on {target}: expected {}, found {found}",
-                    field.name,
-                    field.kind.describe()
-                );
+                let reason = match &text {
+                    Some(text) => field.kind.explain(text),
+                    None => format!("expected {}, found no single value", field.kind.describe()),
+                };
+                let message = format!("`{}` on {target}: {reason}", field.name);
                 return findings.reject(&service.file, field.position.line, message);
             };
             values
@@ -255,16 +269,21 @@ fn check_paths(service: &Service<'_>, values: &Values<'_>, findings: &mut Findin
             .unwrap_or_default();
         let is_directory = values.get_for_path(&field.path, "directory").is_some();
 
-        let message = match field.name {
+        let line = field.position.line;
+        match field.name {
             "mode" if is_directory && value != "0000" && !value.contains(['1', '3', '5', '7']) => {
-                "a directory needs the permission x; write a mode such as \"0750\""
+                let message = "a directory needs the permission x; write a mode such as \"0750\"";
+                findings.report(Check::ClosedDirectory, &service.file, line, message);
             }
             "link" if value == field.path || field.path.rsplit('/').next() == Some(value) => {
-                "the link points to itself; write its target"
+                findings.error(
+                    &service.file,
+                    line,
+                    "the link points to itself; write its target",
+                );
             }
-            _ => continue,
-        };
-        findings.error(&service.file, field.position.line, message);
+            _ => {}
+        }
     }
 }
 
@@ -286,7 +305,7 @@ fn check_health(service: &Service<'_>, values: &Values<'_>, findings: &mut Findi
         let message = format!(
             "`health` is ambiguous; write /{health} for an HTTP path, or `exec {health}` for a program"
         );
-        service.refuse("health", message, findings);
+        service.report(Check::AmbiguousHealth, "health", message, findings);
     }
 }
 

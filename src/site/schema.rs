@@ -2,7 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
-use super::settings::{Kind, SERVICE, SITE, Setting, Shape};
+use super::checks::Check;
+use super::settings::{Kind, SERVICE, SITE, SITE_REQUIRED, Setting, Shape};
 
 pub(crate) const SITE_SCHEMA: &str = ".schema/site.json";
 pub(crate) const SERVICE_SCHEMA: &str = ".schema/service.json";
@@ -12,7 +13,7 @@ pub(crate) fn list_schemas() -> Vec<(&'static str, String)> {
     let mut site = describe_table(SITE);
     site["properties"]["members"]["minProperties"] = json!(1);
     site["properties"]["groups"]["propertyNames"] = describe_scalar(Kind::Group);
-    site["required"] = SITE.iter().map(|setting| setting.name).collect();
+    site["required"] = json!(SITE_REQUIRED);
 
     let mut service = describe_table(SERVICE);
     service["type"] = json!(["object", "null"]);
@@ -69,6 +70,14 @@ fn describe_scalar(kind: Kind) -> Value {
         Kind::Owner => or_template(&["string", "integer"], r"^\S+$"),
         Kind::Timeout | Kind::Time => or_template(&["number", "string"], "^[0-9.]"),
         Kind::Boolean | Kind::True => json!({"type": ["boolean", "string"]}),
+        Kind::Release => {
+            json!({"type": ["string", "number"], "pattern": r"^[0-9]+(\.[0-9]+){1,2}$"})
+        }
+        Kind::Check => {
+            let choices = Check::list_allowable()
+                .map(|check| json!({"const": check.name(), "description": check.summary()}));
+            json!({"oneOf": Vec::from_iter(choices)})
+        }
         Kind::Port => {
             let mut port = or_template(&["integer", "string"], "^[0-9]+$");
             port["minimum"] = json!(1);

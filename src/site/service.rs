@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::checks::{Check, Extent};
 use super::diagnostic::Findings;
 use super::document::{Document, Names, read_names, read_pairs};
+use super::folding;
 use super::paths::{Content, Paths, read_paths};
 use super::settings::{Kind, NAME_RULE, PATH, SERVICE, Setting, Shape};
 use super::sources::{Sources, is_ignored};
@@ -86,6 +88,7 @@ impl<'s> Service<'s> {
         let directory = format!("services/{name}");
         let file = format!("{directory}/service.yaml");
         let document = Document::read(sources, &file, SERVICE, true, findings)?;
+        findings.read_allow(&document.root, &Extent::Directory(directory.clone()));
 
         let mut fields = list_fields(&document, "", &document.root, SERVICE);
         for (key, section) in read_pairs(&document.root, "files") {
@@ -114,6 +117,7 @@ impl<'s> Service<'s> {
         service.check_packaged_unit(findings);
         service.check_prepare(findings);
         service.check_placeholder(findings);
+        folding::check(&service, &service.text, findings);
         Some(service)
     }
 
@@ -126,7 +130,20 @@ impl<'s> Service<'s> {
         find_scalar_line(&self.text, field.position, line)
     }
 
-    /// Reports an error at the setting `name`, if the service has that setting.
+    /// Reports a check at the setting `name`, if the service has that setting.
+    pub(super) fn report(
+        &self,
+        check: Check,
+        name: &str,
+        message: impl Into<String>,
+        findings: &mut Findings,
+    ) {
+        if let Some(field) = self.get(name) {
+            findings.report(check, &self.file, field.position.line, message);
+        }
+    }
+
+    /// Reports an error in the format at the setting `name`, if the service has that setting.
     pub(super) fn refuse(&self, name: &str, message: impl Into<String>, findings: &mut Findings) {
         if let Some(field) = self.get(name) {
             findings.error(&self.file, field.position.line, message);
@@ -190,7 +207,7 @@ impl<'s> Service<'s> {
             let message = format!(
                 "the service's unit file is {meant}.service; write {meant}, or {written}.service if you mean another unit"
             );
-            self.refuse(field.name, message, findings);
+            self.report(Check::MistypedUnit, field.name, message, findings);
         }
     }
 
@@ -221,7 +238,7 @@ impl<'s> Service<'s> {
                 let message = format!(
                     "the service configures {meant}; write {meant}, or {written}.service if you mean another unit"
                 );
-                self.refuse(field.name, message, findings);
+                self.report(Check::MistypedUnit, field.name, message, findings);
             }
         }
     }
@@ -241,7 +258,7 @@ impl<'s> Service<'s> {
 
         if has_placeholder && !takes_format {
             let message = "`check` runs with the new files in place, and nothing replaces %s; write the file's path, or '%s' for that text";
-            self.refuse("check", message, findings);
+            self.report(Check::ValidatePlaceholder, "check", message, findings);
         }
     }
 
@@ -256,7 +273,7 @@ impl<'s> Service<'s> {
             let message = format!(
                 "`prepare` runs before {program} is written; put the script's text into `prepare`"
             );
-            self.refuse("prepare", message, findings);
+            self.report(Check::UnwrittenScript, "prepare", message, findings);
         }
     }
 }

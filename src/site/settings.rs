@@ -3,11 +3,13 @@
 
 use std::time::Duration;
 
+use super::checks::{Check, Release};
 use crate::access::hosts::check_name;
 use crate::fleet::site::layout::is_valid_name;
 use crate::template::quote::is_name;
 use crate::template::site::is_reserved;
 use crate::util::duration;
+use crate::yaml::report::quoted;
 use crate::yaml::scalar::parse_bool;
 
 pub(crate) const NAME_RULE: &str =
@@ -64,9 +66,12 @@ pub(super) enum Kind {
     Mode,
     Owner,
     Link,
+    Check,
+    Release,
 }
 
-/// The settings of a site file, all of which are required.
+pub(super) const SITE_REQUIRED: [&str; 3] = ["name", "members", "groups"];
+
 pub(super) const SITE: &[Setting] = &[
     scalar("name", Kind::Name, "The site's name in the cluster."),
     setting(
@@ -75,6 +80,16 @@ pub(super) const SITE: &[Setting] = &[
         "The name and the address of each member.",
     ),
     setting("groups", Shape::Sections(GROUP), "The groups, by name."),
+    scalar(
+        "checks",
+        Kind::Release,
+        "The release whose warnings --strict refuses (default: 0.5.0).",
+    ),
+    setting(
+        "allow",
+        Shape::List(Kind::Check),
+        "A list of checks that do not apply to the site.",
+    ),
 ];
 
 pub(super) const GROUP: &[Setting] = &[
@@ -153,6 +168,11 @@ pub(super) const SERVICE: &[Setting] = &[
         Kind::Boolean,
         "Allows replacing a differing file that the site has not written.",
     ),
+    setting(
+        "allow",
+        Shape::List(Kind::Check),
+        "A list of checks that do not apply to the service.",
+    ),
 ];
 
 pub(super) const PATH: &[Setting] = &[
@@ -164,6 +184,11 @@ pub(super) const PATH: &[Setting] = &[
         "absent",
         Kind::True,
         "Removes a file, a link or an empty directory.",
+    ),
+    setting(
+        "allow",
+        Shape::List(Kind::Check),
+        "A list of checks that do not apply to the path.",
     ),
 ];
 
@@ -202,7 +227,22 @@ impl Kind {
             Self::Mode => "octal permissions in quotes, such as \"0640\"",
             Self::Owner => "USER, USER:GROUP or :GROUP",
             Self::Link => "the path to which the link points, with variables as {{ name }}",
+            Self::Check => {
+                "the name of a check that can be allowed, as a message shows it in brackets"
+            }
+            Self::Release => "a release from 0.5.0 to that of this etcdctl",
         }
+    }
+
+    /// Explains why [`Self::normalize`] has refused `text`.
+    pub(super) fn explain(self, text: &str) -> String {
+        let lacks_only_quotes = self.normalize(text, true).is_some();
+        let found = if lacks_only_quotes {
+            format!("{text} without quotes")
+        } else {
+            quoted(text)
+        };
+        format!("expected {}, found {found}", self.describe())
     }
 
     /// Returns the canonical form of a valid value, so that another spelling changes nothing on hosts.
@@ -240,6 +280,8 @@ impl Kind {
             Self::Link => {
                 keep_if(is_literal_path(text) && (is_string || parse_bool(text).is_none()))
             }
+            Self::Check => keep_if(Check::from_name(text).is_some_and(Check::can_allow)),
+            Self::Release => Release::parse(text).map(|release| release.to_string()),
         }
     }
 }

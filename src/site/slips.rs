@@ -3,8 +3,9 @@
 //! Ansible's variable files must work unchanged, and may have variables for other purposes. So the rules
 //! for them are narrower than those for the site file.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use super::checks::Check;
 use super::diagnostic::Findings;
 use super::settings::GROUP;
 use super::sources::Sources;
@@ -12,6 +13,7 @@ use super::spelling::is_misspelling;
 use super::undefined::UnusedVariable;
 use crate::template::site::is_reserved;
 use crate::yaml::node::{Node, Value};
+use crate::yaml::typed::{Typed, read_value};
 
 /// One mapping of variables.
 struct Definitions<'a> {
@@ -41,6 +43,7 @@ pub(super) fn check(
             used,
         };
         definitions.check(findings, &mut unused);
+        definitions.check_numbers(findings);
     }
     unused
 }
@@ -59,9 +62,30 @@ pub(crate) fn loses_digits(text: &str) -> bool {
     }
 }
 
+/// Returns the number that YAML reads from this unquoted text, if that number prints differently.
+fn find_altered_number(text: &str) -> Option<String> {
+    let is_numeric = |letter: char| letter.is_ascii_hexdigit() || "+-._:x".contains(letter);
+    if !text.chars().all(is_numeric) {
+        return None;
+    }
+
+    let typed = read_value(text).ok()?;
+    let printed = if let Typed::Integer(number) = typed {
+        number.to_string()
+    } else if let Typed::Float(number) = typed {
+        format!("{number:?}")
+    } else {
+        return None;
+    };
+    (printed != text).then_some(printed)
+}
+
 impl Definitions<'_> {
     fn check(&self, findings: &mut Findings, unused: &mut Vec<UnusedVariable>) {
         for (key, value) in self.mapping.pairs() {
+            if key.plain() == Some("<<") {
+                continue;
+            }
             let name = key.scalar().unwrap_or_default();
             let line = key.position.line;
 
@@ -76,7 +100,8 @@ impl Definitions<'_> {
                 line,
             });
             if let Some(remedy) = self.explain_unused(name) {
-                findings.error(
+                findings.report(
+                    Check::MistypedVariable,
                     self.file,
                     line,
                     format!("nothing uses the variable {name}; {remedy}"),
@@ -85,7 +110,39 @@ impl Definitions<'_> {
                 let message = format!(
                     "nothing uses the variable {name}; correct or remove it, or name it in a comment"
                 );
-                findings.warn(self.file, line, message);
+                findings.report(Check::UnusedVariable, self.file, line, message);
+            }
+        }
+    }
+
+    /// Warns of the numbers in used variables that print differently. That includes the variables that `<<` merges.
+    fn check_numbers(&self, findings: &mut Findings) {
+        let entries = self.mapping.quiet_entries();
+        let values = BTreeMap::from_iter(entries.iter().map(|entry| (entry.written, entry.value)));
+
+        let mut pending = Vec::new();
+        for (name, value) in values {
+            let has_own_check = self
+                .mapping
+                .get(name)
+                .and_then(Node::plain)
+                .is_some_and(loses_digits);
+            if self.used.contains(name) && !has_own_check {
+                pending.push(value);
+            }
+        }
+
+        while let Some(node) = pending.pop() {
+            pending.extend(node.children());
+            pending.extend(node.pairs().iter().map(|(key, _)| key));
+
+            if let Some(text) = node.plain()
+                && let Some(number) = find_altered_number(text)
+            {
+                let message = format!(
+                    "YAML reads {text} as the number {number}; put it in quotes, or write {number}"
+                );
+                findings.report(Check::AlteredValue, self.file, node.position.line, message);
             }
         }
     }
@@ -95,18 +152,19 @@ impl Definitions<'_> {
             let message = format!(
                 "YAML reads {text} as a number with other digits; put it in quotes, or omit the extra 0"
             );
-            if self.is_site_file() || name.ends_with("version") {
-                findings.error(self.file, line, message);
+            let check = if self.is_site_file() || name.ends_with("version") {
+                Check::AlteredNumber
             } else {
-                findings.warn(self.file, line, message);
-            }
+                Check::DoubtfulNumber
+            };
+            findings.report(check, self.file, line, message);
         }
 
         if value
             .plain()
             .is_some_and(|text| text.starts_with(['“', '‘']) && text.ends_with(['”', '’']))
         {
-            findings.error(self.file, line, "typographic quotes become part of the value; use plain quotes, in their place or around them");
+            findings.report(Check::TypographicQuotes, self.file, line, "typographic quotes become part of the value; use plain quotes, in their place or around them");
         }
 
         if value.value == Value::Null && !self.is_defaults() {
@@ -122,7 +180,12 @@ impl Definitions<'_> {
             && !self.is_defaults()
         {
             let message = format!("{name} has another value in line {line}; keep only one");
-            findings.error(self.file, last_key.position.line, message);
+            findings.report(
+                Check::ConflictingValues,
+                self.file,
+                last_key.position.line,
+                message,
+            );
         }
     }
 
@@ -140,11 +203,12 @@ impl Definitions<'_> {
         let message = format!(
             "{name} has no value; write one, or \"\" or null, and put a value that begins with # in quotes"
         );
-        if self.is_site_file() {
-            findings.error(self.file, line, message);
+        let check = if self.is_site_file() {
+            Check::EmptyVariable
         } else {
-            findings.warn(self.file, line, message);
-        }
+            Check::DoubtfulNull
+        };
+        findings.report(check, self.file, line, message);
     }
 
     /// Returns the remedy for an unused variable that was evidently meant as something else.

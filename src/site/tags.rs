@@ -1,5 +1,9 @@
 //! Refuses references to the site's variables that would reach a host unevaluated.
 
+use std::borrow::Cow;
+
+use super::checks::Check;
+use super::content::decode;
 use super::diagnostic::{Findings, find_line};
 use super::paths::Content;
 use super::service::{Field, Service};
@@ -16,15 +20,24 @@ pub(super) fn check(service: &Service<'_>, vars: &SiteVars, findings: &mut Findi
         else {
             continue;
         };
-        let text = str::from_utf8(&source.bytes).unwrap_or_default();
+        let Some(text) = decode(&source.bytes) else {
+            continue;
+        };
+        let is_utf8 = matches!(text, Cow::Borrowed(_));
 
         if template.is_none() {
             if let Some(index) = text.lines().position(|line| has_tag(line, vars)) {
                 let message = "the file would be copied with this tag in it; add .j2 to its name, and put a literal tag into {% raw %}";
-                findings.error(&path.file, index + 1, message);
+                let check = if is_utf8 {
+                    Check::TagInCopiedFile
+                } else {
+                    Check::NonUtf8File
+                };
+                findings.report(check, &path.file, index + 1, message);
             }
-        } else if let Some(line) = find_unopened_tag(text, vars) {
-            findings.error(
+        } else if let Some(line) = find_unopened_tag(&text, vars) {
+            findings.report(
+                Check::UnopenedTag,
                 &path.file,
                 line,
                 "this tag lacks a brace; begin it with {{, or put literal text into {% raw %}",
@@ -34,7 +47,8 @@ pub(super) fn check(service: &Service<'_>, vars: &SiteVars, findings: &mut Findi
 
     for field in &service.fields {
         if let Some(line) = find_unopened_tag(&field.text, vars) {
-            findings.error(
+            findings.report(
+                Check::UnopenedTag,
                 &service.file,
                 service.locate(field, Some(line)),
                 "this tag lacks a brace; begin it with {{",
@@ -42,7 +56,8 @@ pub(super) fn check(service: &Service<'_>, vars: &SiteVars, findings: &mut Findi
         }
         if let Some(name) = find_shell_variable(field, vars) {
             let line = service.locate(field, Some(find_line(&field.text, name)));
-            findings.error(
+            findings.report(
+                Check::ShellVariable,
                 &service.file,
                 line,
                 format!("${name} is empty in the shell; write {{{{ {name} }}}}"),

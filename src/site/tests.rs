@@ -22,7 +22,7 @@ const SPARE: (&str, &str) = (
     "name: spare\nmembers: {h1: 10.0.0.1}\ngroups: {all: {services: [shop, edge]}}",
 );
 
-fn edit_example(edits: &[(&str, &str)]) -> Sources {
+pub(super) fn edit_example(edits: &[(&str, &str)]) -> Sources {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("cloud-config/shop/site.yaml");
     let mut sources = load(&path).expect("the example loads");
     for (file, text) in edits {
@@ -47,7 +47,7 @@ fn read_json(compiled: &Compiled, key: &str) -> Value {
 fn assert_refused(file: &str, text: &str, line: usize, part: &str) {
     let errors = compile(&edit_example(&[(file, text)])).expect_err(text);
     let is_found = errors.iter().any(|error| {
-        error.is_error && error.file == file && error.line == line && error.message.contains(part)
+        error.is_error() && error.file == file && error.line == line && error.message.contains(part)
     });
     assert!(is_found, "{text}: {errors:#?}");
 }

@@ -1,5 +1,6 @@
 //! Explains a template's undefined variable, whose cause is often in another file.
 
+use super::checks::Check;
 use super::diagnostic::Diagnostic;
 use super::spelling::is_misspelling;
 use crate::template::engine::NO_VALUE;
@@ -26,7 +27,12 @@ pub(super) fn find_similar(expression: &str, unused: &[UnusedVariable]) -> Vec<D
         let mut words = expression.split(|c: char| !c.is_alphanumeric() && c != '_');
         if let Some(meant) = words.find(|word| !word.is_empty() && is_misspelling(name, word)) {
             let message = format!("this defines {name}, but the failing template uses {meant}");
-            errors.push(Diagnostic::error(file, *line, message));
+            errors.push(Diagnostic::new(
+                Check::UndefinedVariable,
+                file,
+                *line,
+                message,
+            ));
         }
     }
     errors

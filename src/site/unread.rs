@@ -4,7 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use super::content::{find_unit_type, strip_unit_directory};
+use super::checks::{Check, Extent};
+use super::content::{find_unit_type, is_crontab, strip_unit_directory};
 use super::diagnostic::Findings;
 use super::paths::Content;
 use super::service::Service;
@@ -44,14 +45,22 @@ pub(super) fn check(
 
         // The mention of a path such as /index.html is more likely part of a URL.
         let is_at_root = dest.rfind('/') == Some(0);
+        let is_kept = || path.has_entry || (!is_at_root && sources.count_mentions(dest) > 0);
+
+        // Keep a crontab only if the missing line end is plain to see, which it is not after a tag.
+        if is_crontab(dest) && !text.ends_with(['\n', '}']) && is_kept() {
+            findings
+                .policy
+                .allow(Check::CronLineEnd, Extent::File(path.file.clone()));
+        }
+
         if let Some(reason) = reason
-            && !path.has_entry
-            && (is_at_root || sources.count_mentions(dest) == 0)
+            && !is_kept()
         {
             let message = format!(
                 "{reason}; to keep the file as it is, add `{dest}: {{}}` to `files` in service.yaml"
             );
-            findings.error(&path.file, 1, message);
+            findings.report(Check::UnreadFile, &path.file, 1, message);
         }
     }
 }
@@ -86,8 +95,6 @@ fn check_place(dest: &str, text: &str, sources: &Sources) -> Option<String> {
         "only names that end in .conf are read in this directory, so rename the file"
     } else if matches!(directory, "/etc/sudoers.d" | "/etc/cron.d") && name.contains('.') {
         "sudo and Debian's cron skip a name with a dot, so rename the file"
-    } else if directory == "/etc/cron.d" && !text.is_empty() && !text.ends_with(['\n', '}']) {
-        "cron needs a line end after the last line, so add one"
     } else {
         return None;
     };

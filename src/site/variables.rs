@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::ansible_config;
+use super::checks::Check;
 use super::diagnostic::Findings;
 use super::document::read_pairs;
 use super::inventory::{ALL, Inventory};
@@ -22,6 +23,14 @@ pub(super) struct Variables {
     hosts: BTreeMap<String, Layer>,
     /// The value that `ansible.cfg` gives to `ansible_managed`.
     banner: Option<VarValue>,
+}
+
+/// The value that a group gives to a variable.
+pub(super) struct GroupValue<'a> {
+    pub(super) group: &'a str,
+    /// Whether the value is in the site file.
+    pub(super) is_inline: bool,
+    pub(super) value: &'a VarValue,
 }
 
 impl Variables {
@@ -64,6 +73,40 @@ impl Variables {
             presets.insert("ansible_managed".to_owned(), banner.clone());
         }
         presets
+    }
+
+    /// Lists the value of a variable in each group of `target`, with the lowest precedence first.
+    /// The list is empty if the host has its own value.
+    pub(super) fn list_group_values(
+        &self,
+        inventory: &Inventory,
+        target: &str,
+        name: &str,
+    ) -> Vec<GroupValue<'_>> {
+        let mut values: Vec<GroupValue<'_>> = Vec::new();
+        if self
+            .hosts
+            .get(target)
+            .is_some_and(|layer| layer.contains_key(name))
+        {
+            return values;
+        }
+
+        for (layers, is_inline) in [(&self.inline, true), (&self.groups, false)] {
+            for group in &inventory.targets[target] {
+                if let Some((group, layer)) = layers.get_key_value(group)
+                    && let Some(value) = layer.get(name)
+                {
+                    values.retain(|earlier| earlier.group != group);
+                    values.push(GroupValue {
+                        group,
+                        is_inline,
+                        value,
+                    });
+                }
+            }
+        }
+        values
     }
 
     /// Returns the variables of these targets. Each layer is stored once, however many targets have it.
@@ -188,7 +231,8 @@ pub(super) fn read_file(sources: &Sources, file: &str, findings: &mut Findings) 
     }
     let text = sources.read_text(file, findings)?;
     if is_encrypted(&text) {
-        findings.warn(
+        findings.report(
+            Check::EncryptedVariableFile,
             file,
             1,
             "skipped, because the file is encrypted; pipe its content to --secrets",
@@ -203,7 +247,8 @@ pub(super) fn read_file(sources: &Sources, file: &str, findings: &mut Findings) 
     if let Ok((root, _)) = read_first(&text) {
         check_names(file, &root, findings);
         if let Some(key) = root.find_duplicate() {
-            findings.warn(
+            findings.report(
+                Check::RepeatedName,
                 file,
                 key.position.line,
                 "this name is repeated, and only its last value counts",
@@ -227,7 +272,7 @@ pub(super) fn refuse_encrypted(sources: &Sources, findings: &mut Findings) {
                 "the file is encrypted, and no service has `secrets`; list its names there, and pipe its content to --secrets. \
                  If no service needs it, name {file} in a comment"
             );
-            findings.error(file, 1, message);
+            findings.report(Check::UnreadEncryptedFile, file, 1, message);
         }
     }
 }
@@ -325,13 +370,19 @@ fn check_overridden(
         let cause = format!("this {name} has no effect, because group_vars/{owner} replaces it");
         let line = key.position.line;
         if owner != group && layer.get(name) != Some(value) {
-            findings.error(
+            findings.report(
+                Check::OverriddenVariable,
                 file,
                 line,
                 format!("{cause}; remove it, or move it to group_vars/{group}.yml"),
             );
         } else {
-            findings.warn(file, line, format!("{cause}; keep only one"));
+            findings.report(
+                Check::RedundantVariable,
+                file,
+                line,
+                format!("{cause}; keep only one"),
+            );
         }
     }
 }
@@ -370,7 +421,8 @@ fn read_directory(
         let file = format!("{directory}/{path}");
         let (entry, below) = path.split_once('/').unwrap_or((path, ""));
         if !is_read_by_ansible(below) {
-            findings.warn(
+            findings.report(
+                Check::SkippedVariableFile,
                 &file,
                 1,
                 "skipped, as Ansible would; a variable file ends in .yml, .yaml or .json",
@@ -385,7 +437,8 @@ fn read_directory(
         let first = *entries.entry(owner).or_insert(entry);
         if !known.contains(owner) {
             let remedy = suggestion(owner, known.iter().copied());
-            findings.error(
+            findings.report(
+                Check::OrphanVariableFile,
                 &file,
                 1,
                 format!(

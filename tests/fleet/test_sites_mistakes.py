@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from fixture.manual import ROOT
-from fixture.sites import FAILED, MISTAKE, NOT_EMPTY, SiteFleet
+from fixture.sites import FAILED, MISTAKE, NOT_EMPTY, REFUSED, SiteFleet
 
 SITE = "site.yaml"
 SHOP = "services/shop/service.yaml"
@@ -79,6 +79,27 @@ def check_refused(site, place, commands=("plan", "apply")):
 
 def test_the_example_has_no_mistake(site):
     site.ctl("plan", ".", status=NOT_EMPTY)
+
+
+def test_strict_refuses_a_newer_warning_only_after_the_opt_in(site):
+    site.replace(SITE, "1.3.0", "22:22")
+    findings = site.read_json("plan", ".", "--strict", statuses=(NOT_EMPTY,))["findings"]
+    assert [found["check"] for found in findings if found["severity"] == "warning"] == ["altered-value"]
+
+    site.replace(SITE, "groups:", "checks: 0.6.0\ngroups:")
+    for command in "plan", "apply":
+        assert "`allow: [altered-value]`" in site.ctl(command, ".", "--strict", status=REFUSED)
+
+    site.replace(SITE, "groups:", "allow: [altered-value]\ngroups:")
+    assert "warning" not in site.ctl("plan", ".", "--strict", status=NOT_EMPTY)
+
+
+def test_a_refusal_names_its_exemption(site):
+    site.write("services/shop/files/etc/shop.json", "{,}")
+    assert "`allow: [invalid-json]` to service.yaml" in site.ctl("plan", ".", status=MISTAKE)
+
+    site.replace(SHOP, "port:", "allow: [invalid-json]\nport:")
+    assert "/etc/shop.json" in site.ctl("plan", ".", "--strict", status=NOT_EMPTY)
 
 
 def test_a_checkout_with_other_permissions_and_order_has_the_same_plan(site):

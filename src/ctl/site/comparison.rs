@@ -18,8 +18,8 @@ use crate::fleet::history::{
 };
 use crate::fleet::site::{SiteStatus, StoredSite, layout};
 use crate::review::join_names;
-use crate::site::Header;
 use crate::site::plan::{CommandKind, Plan, PlanInput, PlannedCommand, list_missing, plan};
+use crate::site::{Check, Header, Release};
 
 /// The number of attempts to plan while other jobs keep changing the site.
 const ATTEMPTS_MAX: usize = 10;
@@ -40,6 +40,8 @@ pub(super) struct Comparison {
     pub(super) difference: PlannedChange,
     pub(super) stored: StoredSite,
     pub(super) status: SiteStatus,
+    /// The release whose warnings `--strict` refuses.
+    checks: Release,
 }
 
 /// Plans `site`, and waits up to `patience` for hosts that have not joined. `session` must hide values.
@@ -86,6 +88,7 @@ pub(super) async fn compare(
             difference,
             stored,
             status,
+            checks: site.compiled.checks,
         });
     }
     Err(Exit::refused(ChangeRefusal::Contended.to_string()))
@@ -101,12 +104,17 @@ impl Comparison {
     }
 
     pub(super) fn refuse_warnings(&self) -> Result<(), Exit> {
-        if self.plan.warnings.is_empty() {
+        let warnings = self.plan.warnings.iter();
+        let refused = warnings.filter(|warning| warning.fails_strict(self.checks));
+        let names = BTreeSet::from_iter(refused.map(|warning| warning.check.map(Check::name)));
+        if names.is_empty() {
             return Ok(());
         }
-        Err(Exit::refused(
-            "--strict refuses a site with warnings; nothing was changed",
-        ))
+
+        let names = Vec::from_iter(names.into_iter().flatten()).join(", ");
+        Err(Exit::refused(format!(
+            "--strict refuses a site with warnings; nothing was changed. Correct them, or accept them with `allow: [{names}]`"
+        )))
     }
 }
 

@@ -116,14 +116,8 @@ fn read_secrets(path: &Path) -> Result<Layer, Exit> {
 
     let text =
         text.map_err(|error| Exit::usage(format!("--secrets: cannot read {name}: {error}")))?;
-    parse_secrets(&text).map_err(|(line, message)| {
-        Exit::from(vec![Diagnostic {
-            file: name,
-            line,
-            is_error: true,
-            message,
-        }])
-    })
+    parse_secrets(&text)
+        .map_err(|(line, message)| Exit::from(vec![Diagnostic::error(&name, line, message)]))
 }
 
 /// Parses a mapping of secrets. An error has a line, and never quotes the input.

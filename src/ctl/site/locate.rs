@@ -57,7 +57,10 @@ pub(super) fn require_site_at(path: &Path) -> Result<PathBuf, Exit> {
 
 impl From<Vec<Diagnostic>> for Exit {
     fn from(diagnostics: Vec<Diagnostic>) -> Self {
-        let lines = Vec::from_iter(diagnostics.iter().map(format_diagnostic));
+        let mut lines = Vec::from_iter(diagnostics.iter().map(format_diagnostic));
+
+        let mut errors = diagnostics.iter().filter(|found| found.is_error());
+        lines.extend(errors.find_map(Diagnostic::describe_exemption));
         Self::plain(1, lines.join("\n"))
     }
 }

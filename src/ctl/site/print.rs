@@ -11,10 +11,10 @@ use crate::ctl::change::ChangeReport;
 use crate::ctl::rollout::print_progress;
 use crate::ctl::session::Session;
 use crate::ctl::terminal::diff::{indent_safely, to_safe_line};
-use crate::site::Diagnostic;
 use crate::site::plan::{
     Action, CommandKind, FileChange, Plan, PlannedCommand, RightsChange, ServiceChange,
 };
+use crate::site::{Check, Diagnostic};
 
 /// The first host whose entry has shown a change, by service and change.
 type ShownFiles<'a> = BTreeMap<(&'a str, &'a FileChange), &'a str>;
@@ -41,7 +41,7 @@ pub(super) fn report_plan(
     });
     let notes = list_notes(plan)
         .into_iter()
-        .map(|note| json!({ "severity": "note", "message": note, "file": null, "line": null }));
+        .map(|note| json!({ "severity": "note", "check": null, "message": note, "file": null, "line": null }));
     let findings = plan.warnings.iter().map(warning_to_json).chain(notes);
 
     report.add(
@@ -88,7 +88,8 @@ pub(super) fn format_plan(comparison: &Comparison) -> String {
 }
 
 pub(super) fn warning_to_json(warning: &Diagnostic) -> Value {
-    json!({ "severity": "warning", "message": warning.message, "file": warning.file, "line": warning.line })
+    let check = warning.check.map(Check::name);
+    json!({ "severity": "warning", "check": check, "message": warning.message, "file": warning.file, "line": warning.line })
 }
 
 fn list_notes(plan: &Plan) -> Vec<&str> {

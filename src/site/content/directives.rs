@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use super::unit_file::{Directive, find_unit_type};
 use super::{PLACEHOLDER, Problem};
+use crate::site::Check;
 use crate::site::spelling::is_misspelling;
 
 /// The names in the common sections: those of `systemd --dump-configuration-items` in version 252, and some later ones.
@@ -35,12 +36,13 @@ pub(super) fn check<'a>(directive: &Directive<'a>) -> Option<Problem<'a>> {
         return None;
     }
 
-    let expected = find_expected_words(directive).or_else(|| find_expected_value(name, value))?;
+    let (check, expected) = find_expected_words(directive)
+        .or_else(|| Some((Check::InvalidDirective, find_expected_value(name, value)?)))?;
     let mut message = format!("{name}: systemd expects {expected}");
     if value.contains(" #") {
         message += "; put a comment on a line of its own";
     }
-    Some(directive.error(message))
+    Some(directive.report(check, message))
 }
 
 pub(super) fn is_true(value: &str) -> bool {
@@ -53,37 +55,43 @@ fn describe_unknown<'a>(directive: &Directive<'a>, known: &BTreeSet<&str>) -> Pr
         .iter()
         .find(|(_, names)| names.contains(name.as_str()))
     {
-        return directive.error(format!(
-            "systemd ignores {name} in [{section}]; move it to [{home}]"
-        ));
+        return directive.report(
+            Check::IgnoredDirective,
+            format!("systemd ignores {name} in [{section}]; move it to [{home}]"),
+        );
     }
     if let Some(meant) = known.iter().find(|meant| is_misspelling(name, meant)) {
-        return directive.error(format!("systemd ignores {name}; did you mean {meant}?"));
+        return directive.report(
+            Check::IgnoredDirective,
+            format!("systemd ignores {name}; did you mean {meant}?"),
+        );
     }
 
     // Only warn, because the hosts may have a later systemd.
-    directive
-        .error(format!(
-            "systemd 252 ignores {name}; see man systemd.directives"
-        ))
-        .into_warning()
+    directive.report(
+        Check::UnknownDirective,
+        format!("systemd 252 ignores {name}; see man systemd.directives"),
+    )
 }
 
 /// Describes the valid form of a command or of `Environment`, if the directive lacks that form.
-fn find_expected_words(directive: &Directive<'_>) -> Option<&'static str> {
+fn find_expected_words(directive: &Directive<'_>) -> Option<(Check, &'static str)> {
     let is_environment = directive.name == "Environment";
     if !is_environment && !directive.name.starts_with("Exec") {
         return None;
     }
     let Some(words) = directive.split_words() else {
-        return Some("a closing quote");
+        return Some((Check::InvalidDirective, "a closing quote"));
     };
     if is_environment
         && words
             .iter()
             .any(|word| !word.contains('=') || word.starts_with('='))
     {
-        return Some("NAME=value, in quotes if the value has spaces");
+        return Some((
+            Check::InvalidDirective,
+            "NAME=value, in quotes if the value has spaces",
+        ));
     }
 
     // From version 258 on, the prefix `|` asks for a shell.
@@ -95,11 +103,12 @@ fn find_expected_words(directive: &Directive<'_>) -> Option<&'static str> {
         |word: &&str| is_among(word, "&& || | & < > >> &> 2>&1") || word.starts_with(">/");
 
     if is_among(program, "cd source export exec .") || words.iter().any(is_operator) {
-        Some(
+        Some((
+            Check::ShellSyntax,
             "a program and its arguments, and runs no shell; use /bin/sh -c '...', or quote a literal argument",
-        )
+        ))
     } else if !is_absolute && program.contains(['/', '$', '=']) {
-        Some("the absolute path of a program")
+        Some((Check::InvalidDirective, "the absolute path of a program"))
     } else {
         None
     }

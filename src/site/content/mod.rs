@@ -10,16 +10,33 @@ mod units;
 #[cfg(test)]
 mod tests;
 
+use std::borrow::Cow;
+
+use super::checks::Check;
+
 pub(super) use unit_file::{find_unit_type, strip_unit_directory};
 
 /// The start of the text that stands for a secret.
 const PLACEHOLDER: &str = "<secret ";
+
+/// The checks that a working file can fail.
+const GUESSES: [Check; 7] = [
+    Check::DoubtfulJson,
+    Check::InvalidJson,
+    Check::MissingExecReload,
+    Check::MissingInstall,
+    Check::OneshotUnit,
+    Check::ShellSyntax,
+    Check::UnknownDirective,
+];
 
 /// A text file as a host gets it, but with placeholders for secrets, so that a message may quote it.
 pub(super) struct HostFile<'a> {
     pub(super) dest: &'a str,
     pub(super) text: &'a str,
     pub(super) is_executable: bool,
+    /// Whether the file is UTF-8. Otherwise `text` has a replacement character for each invalid byte.
+    pub(super) is_utf8: bool,
 }
 
 /// The unit of `restart` or `reload`.
@@ -34,11 +51,23 @@ pub(super) struct Problem<'a> {
     pub(super) file: &'a HostFile<'a>,
     /// The line of the rendered text.
     line: usize,
-    pub(super) is_error: bool,
+    pub(super) check: Check,
     pub(super) message: String,
 }
 
-pub(super) fn check<'a>(files: &'a [HostFile<'a>], main: Option<MainUnit<'_>>) -> Vec<Problem<'a>> {
+/// Returns the text of a file, unless it is binary. The text is borrowed exactly if the file is UTF-8.
+pub(super) fn decode(bytes: &[u8]) -> Option<Cow<'_, str>> {
+    // Text in Latin-1 or a similar encoding has no NUL, unlike a program or UTF-16.
+    let is_binary = str::from_utf8(bytes).is_err() && bytes.contains(&0);
+    (!is_binary).then(|| String::from_utf8_lossy(bytes))
+}
+
+/// Checks the files of one host. `is_refused` says whether a problem is an error that the site does not allow.
+pub(super) fn check<'a>(
+    files: &'a [HostFile<'a>],
+    main: Option<MainUnit<'_>>,
+    is_refused: impl Fn(&Problem<'_>) -> bool,
+) -> Vec<Problem<'a>> {
     let mut problems = Vec::new();
     let mut unit_files = Vec::new();
     for file in files {
@@ -51,31 +80,36 @@ pub(super) fn check<'a>(files: &'a [HostFile<'a>], main: Option<MainUnit<'_>>) -
     }
 
     // Stop at a wrong line, because the checks of whole units would report its consequences.
-    if !problems.iter().any(|problem| problem.is_error) {
+    if !problems.iter().any(is_refused) {
         problems.extend(units::check(&unit_files, files, main));
     }
     problems
 }
 
 impl<'a> HostFile<'a> {
-    fn error(&'a self, line: usize, message: impl Into<String>) -> Problem<'a> {
+    pub(super) fn report(
+        &'a self,
+        check: Check,
+        line: usize,
+        message: impl Into<String>,
+    ) -> Problem<'a> {
+        // Refuse only what is certain to fail, because release 0.5.0 accepts every file that is not UTF-8.
+        let check = if !self.is_utf8 && GUESSES.contains(&check) {
+            Check::NonUtf8File
+        } else {
+            check
+        };
+
         Problem {
             file: self,
             line,
-            is_error: true,
+            check,
             message: message.into(),
         }
     }
 }
 
 impl Problem<'_> {
-    fn into_warning(self) -> Self {
-        Self {
-            is_error: false,
-            ..self
-        }
-    }
-
     /// Returns the line of `source` that has most likely given the rendered line: the nearest of those
     /// whose text before the first tag matches best.
     pub(super) fn find_source_line(&self, source: &str) -> usize {
@@ -107,7 +141,36 @@ fn check_interpreter<'a>(file: &'a HostFile<'a>) -> Option<Problem<'a>> {
     if !file.is_executable || !is_damaged {
         return None;
     }
-    Some(file.error(1, "Linux cannot run a script with CRLF line ends or a byte order mark; save it with LF and without the mark"))
+    Some(file.report(Check::UnrunnableScript, 1, "Linux cannot run a script with CRLF line ends or a byte order mark; save it with LF and without the mark"))
+}
+
+/// Returns whether cron reads the file at `dest`.
+pub(super) fn is_crontab(dest: &str) -> bool {
+    let (directory, _) = dest.rsplit_once('/').unwrap_or_default();
+    dest == "/etc/crontab"
+        || matches!(
+            directory,
+            "/etc/cron.d" | "/var/spool/cron" | "/var/spool/cron/crontabs"
+        )
+}
+
+/// Refuses a crontab whose last entry has no line end. `content` is the file with its real secrets, if they are known.
+pub(super) fn check_crontab<'a>(
+    file: &'a HostFile<'a>,
+    content: Option<&[u8]>,
+) -> Option<Problem<'a>> {
+    let last = file.text.rsplit('\n').next()?.trim_start();
+    if !is_crontab(file.dest) || last.is_empty() || last.starts_with('#') {
+        return None;
+    }
+
+    // A secret at the end of the file may supply the line end.
+    let ends_in_secret = last.contains(PLACEHOLDER) && last.ends_with('>');
+    if ends_in_secret && content.is_none_or(|bytes| bytes.ends_with(b"\n")) {
+        return None;
+    }
+    let message = "cron needs a line end after the last line, so add one";
+    Some(file.report(Check::CronLineEnd, file.text.lines().count(), message))
 }
 
 /// Refuses invalid JSON below /etc. Elsewhere, and with signs of a dialect, it only gets a warning.
@@ -121,11 +184,12 @@ fn check_json<'a>(file: &'a HostFile<'a>) -> Option<Problem<'a>> {
         "{} is not valid JSON: {error}; check its commas, and print values with `to_json`",
         file.dest
     );
-    let problem = file.error(error.line(), message);
-    if file.dest.starts_with("/etc/") && !may_be_json_dialect(file.text) {
-        return Some(problem);
-    }
-    Some(problem.into_warning())
+    let check = if file.dest.starts_with("/etc/") && !may_be_json_dialect(file.text) {
+        Check::InvalidJson
+    } else {
+        Check::DoubtfulJson
+    };
+    Some(file.report(check, error.line(), message))
 }
 
 /// Returns whether a text has comments or another program's placeholders, or is a sequence of JSON values.

@@ -1,6 +1,7 @@
 //! The verdicts about single lines agree with `systemd-analyze verify` of version 252.
 
 use super::{HostFile, MainUnit, check};
+use crate::site::Check;
 
 const UNIT: &str = "/etc/systemd/system/a.service";
 const HEAD: &str = "[Install]\n[Service]\nExecStart=/opt/run\n";
@@ -10,15 +11,16 @@ fn list_errors(files: &[(&str, &str)]) -> Vec<String> {
         dest,
         text,
         is_executable: *dest == "/opt/run",
+        is_utf8: true,
     }));
     let main = MainUnit {
         name: "a.service",
         must_reload: false,
     };
 
-    let errors = check(&files, Some(main))
+    let errors = check(&files, Some(main), |problem| problem.check.is_error())
         .into_iter()
-        .filter(|problem| problem.is_error);
+        .filter(|problem| problem.check.is_error());
     errors
         .map(|error| format!("{}:{}", error.file.dest, error.line))
         .collect()
@@ -104,9 +106,14 @@ fn a_problem_has_the_line_of_its_template() {
         dest: UNIT,
         text: "[Service]\nUser=a:b\n",
         is_executable: false,
+        is_utf8: true,
     };
     let source = "{# A comment. #}\n{% if a %}\n[Service]\nUser={{ user }}\n{% endif %}\n";
 
-    assert_eq!(file.error(1, "").find_source_line(source), 3);
-    assert_eq!(file.error(2, "").find_source_line(source), 4);
+    let trace = |line| {
+        file.report(Check::UnitSyntax, line, "")
+            .find_source_line(source)
+    };
+    assert_eq!(trace(1), 3);
+    assert_eq!(trace(2), 4);
 }

@@ -1,6 +1,7 @@
 //! Parses unit files and drop-ins as systemd does, and reports the lines that it would skip.
 
 use super::{HostFile, PLACEHOLDER, Problem};
+use crate::site::Check;
 
 const DIRECTORIES: [&str; 5] = [
     "/etc/systemd/system/",
@@ -78,6 +79,11 @@ pub(super) fn parse<'a>(
         if text.starts_with(PLACEHOLDER) {
             return None;
         }
+        if !file.is_utf8 && text.contains(char::REPLACEMENT_CHARACTER) {
+            let message =
+                "systemd refuses a unit with this line, which is not UTF-8; save the file as UTF-8";
+            problems.push(file.report(Check::UnitSyntax, line, message));
+        }
         if let Some(header) = text.strip_prefix('[') {
             is_extension = header.starts_with("X-");
             section = sections
@@ -92,7 +98,7 @@ pub(super) fn parse<'a>(
             let message = format!(
                 "systemd expects [Unit], [{own_section}] or [Install] here, on a line of its own"
             );
-            problems.push(file.error(line, message));
+            problems.push(file.report(Check::UnitSyntax, line, message));
             return None;
         };
         match text.split_once('=') {
@@ -104,10 +110,10 @@ pub(super) fn parse<'a>(
                 value: value.trim_ascii().to_owned(),
             }),
             _ if text.starts_with('[') || text.starts_with("X-") => {}
-            _ => problems.push(file.error(
-                line,
-                "systemd ignores this line; write Name=value, or make \\ the last character of the previous line",
-            )),
+            _ => {
+                let message = "systemd ignores this line; write Name=value, or make \\ the last character of the previous line";
+                problems.push(file.report(Check::UnitSyntax, line, message));
+            }
         }
     }
 
@@ -120,8 +126,8 @@ pub(super) fn parse<'a>(
 }
 
 impl<'a> Directive<'a> {
-    pub(super) fn error(&self, message: impl Into<String>) -> Problem<'a> {
-        self.file.error(self.line, message)
+    pub(super) fn report(&self, check: Check, message: impl Into<String>) -> Problem<'a> {
+        self.file.report(check, self.line, message)
     }
 
     /// Returns the program, if the directive is a command.

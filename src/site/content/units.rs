@@ -3,6 +3,7 @@
 use super::directives::is_true;
 use super::unit_file::{Directive, UnitFile};
 use super::{HostFile, MainUnit, PLACEHOLDER, Problem};
+use crate::site::Check;
 
 struct Unit<'u, 'a> {
     file: &'a HostFile<'a>,
@@ -26,13 +27,15 @@ pub(super) fn check<'a>(
         && let Some(unit) = Unit::assemble(main.name, unit_files)
     {
         if main.name.ends_with(".service") {
-            problems.extend(unit.check_start().or_else(|| unit.check_reload(main)));
+            problems.extend(unit.check_start());
+            problems.extend(unit.check_reload(main));
         }
 
         // Another unit of the service, such as a socket, may start this one.
         let mut lines = unit_files.iter().flat_map(|part| part.file.text.lines());
         if !lines.any(|line| line.trim_start_matches('\u{feff}').trim() == "[Install]") {
-            problems.push(unit.file.error(
+            problems.push(unit.file.report(
+                Check::MissingInstall,
                 unit.file.text.lines().count(),
                 "the unit would not start after a reboot; add [Install] with WantedBy=multi-user.target, \
                  or an empty [Install] if another unit starts it",
@@ -69,14 +72,19 @@ impl<'u, 'a> Unit<'u, 'a> {
             .filter(|kind| kind.value == "oneshot");
 
         if commands.is_empty() && !remains {
-            return Some(self.error("the unit has no command; add ExecStart to [Service]"));
+            return Some(self.report(
+                Check::ExecStartCount,
+                "the unit has no command; add ExecStart to [Service]",
+            ));
         }
         match oneshot {
             Some(_) if remains => None,
-            Some(kind) => Some(kind.error(
+            Some(kind) => Some(kind.report(
+                Check::OneshotUnit,
                 "a oneshot unit does not stay active, and so is never healthy; add RemainAfterExit=yes, or name its timer in `restart`",
             )),
-            None => Some(commands.get(1)?.error(
+            None => Some(commands.get(1)?.report(
+                Check::ExecStartCount,
                 "the unit already has an ExecStart; use ExecStartPre, or clear the first with an empty ExecStart=",
             )),
         }
@@ -90,7 +98,7 @@ impl<'u, 'a> Unit<'u, 'a> {
         if !main.must_reload || has_signal || !self.list("ExecReload").is_empty() {
             return None;
         }
-        Some(self.error("`reload` would restart this unit while it gets requests; add ExecReload, or use `restart` in service.yaml"))
+        Some(self.report(Check::MissingExecReload, "`reload` would restart this unit while it gets requests; add ExecReload, or use `restart` in service.yaml"))
     }
 
     /// Lists the assignments of `name` since the last empty one, which clears the earlier ones.
@@ -110,13 +118,13 @@ impl<'u, 'a> Unit<'u, 'a> {
         found
     }
 
-    fn error(&self, message: &str) -> Problem<'a> {
+    fn report(&self, check: Check, message: &str) -> Problem<'a> {
         let index = self
             .file
             .text
             .lines()
             .position(|line| line.trim() == "[Service]");
-        self.file.error(index.unwrap_or(0) + 1, message)
+        self.file.report(check, index.unwrap_or(0) + 1, message)
     }
 }
 
@@ -131,7 +139,8 @@ fn check_program<'a>(directive: &Directive<'a>, files: &'a [HostFile<'a>]) -> Op
     } else {
         return None;
     };
-    Some(script.error(
+    Some(script.report(
+        Check::UnrunnableScript,
         1,
         format!(
             "a unit's {} runs this file, but the file {remedy}",
@@ -162,7 +171,7 @@ fn check_environment_file<'a>(
             .is_some_and(|name| name.contains(": "));
         if is_export || is_yaml || line.starts_with('\u{feff}') {
             let message = "systemd ignores this line of an EnvironmentFile; write NAME=value, without `export` or a byte order mark";
-            return Some(file.error(number, message));
+            return Some(file.report(Check::IgnoredEnvironmentLine, number, message));
         }
 
         // Stop at a value that may continue, because its further lines can have any form.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::model::{PlanInput, RightsChange};
 use crate::fleet::site::{Assignment, Assignments, SiteStatus, layout};
-use crate::site::{Diagnostic, Place};
+use crate::site::{Check, Diagnostic, Place};
 
 /// Lists the hosts that must join before the site can be applied.
 pub(crate) fn list_missing(input: &PlanInput<'_>) -> Vec<String> {
@@ -58,7 +58,11 @@ pub(super) fn check_hosts(input: &PlanInput<'_>, bound: &Assignments) -> Vec<Dia
             "the host {name} has not joined the site {site}; wait if it is still starting, correct its name, \
              upgrade it if it is older than 0.5.0, join it with etcdctl site user-data {name}, or pass --allow-missing {name}"
         );
-        errors.push(compiled.locate(Place::Host(&name), message));
+        errors.push(
+            compiled
+                .locate(Place::Host(&name), message)
+                .with_check(Check::MissingHost),
+        );
     }
 
     for (name, assignment) in &bound.targets {

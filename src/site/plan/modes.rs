@@ -8,7 +8,7 @@ use super::model::PlanInput;
 use super::version::{Fault, SiteVersion};
 use crate::fleet::report::KeptMode;
 use crate::review::join_names;
-use crate::site::Diagnostic;
+use crate::site::{Check, Diagnostic};
 
 /// Returns a warning for each mode that hosts have kept, unless the compiled site now sets one.
 pub(crate) fn warn_of_kept_modes(input: &PlanInput<'_>) -> Vec<Diagnostic> {
@@ -29,18 +29,23 @@ pub(crate) fn warn_of_kept_modes(input: &PlanInput<'_>) -> Vec<Diagnostic> {
             for kept in &host.kept_modes {
                 let default = hook.find_default_mode(Path::new(&kept.path));
                 if default.is_some_and(|default| KeptMode::contradicts(kept.mode, default)) {
-                    let names = found.entry((service.hook_key(), kept)).or_default();
+                    let source = service.find_source(&kept.path);
+                    let key = source.map_or_else(|| service.hook_key(), |(key, _)| key.clone());
+                    let names = found.entry((key, kept)).or_default();
                     names.push(name.as_str());
                 }
             }
         }
     }
 
-    let warnings = found.into_iter().map(|((key, kept), names)| Diagnostic {
-        is_error: false,
-        ..Fault::new(&key, &describe(kept, &join_names(names))).locate(input.compiled)
+    let warnings = found.into_iter().map(|((key, kept), names)| {
+        Fault::new(&key, &describe(kept, &join_names(names)))
+            .with_check(Check::KeptMode)
+            .locate(input.compiled)
     });
-    warnings.collect()
+    warnings
+        .filter(|warning| !input.compiled.policy.allows(warning))
+        .collect()
 }
 
 fn describe(kept: &KeptMode, hosts: &str) -> String {
@@ -53,6 +58,6 @@ fn describe(kept: &KeptMode, hosts: &str) -> String {
 
     let private = mode & !0o007;
     format!(
-        "{path} has mode {mode:04o} on {hosts}, {risk}; add to `files`: {path}: {{owner: \"{owner}\", mode: \"{private:04o}\"}}"
+        "{path} has mode {mode:04o} on {hosts}, {risk}; add to `files` in service.yaml: {path}: {{owner: \"{owner}\", mode: \"{private:04o}\"}}"
     )
 }

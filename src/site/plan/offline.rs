@@ -7,7 +7,7 @@ use super::version::{Fault, STAND_IN_ADDRESS, SiteVersion, to_host_name};
 use crate::agent::hook::OfflineHost;
 use crate::agent::hook::site::{Rendered, is_announcer_path};
 use crate::fleet::site::{SiteStatus, StoredSite};
-use crate::site::{Compiled, Diagnostic};
+use crate::site::{Check, Compiled, Diagnostic};
 use crate::template::host::HostFacts;
 use crate::template::sandbox::Batch;
 use crate::template::site::Layer;
@@ -31,7 +31,7 @@ pub(crate) fn render_site(
     findings.extend(secrets::check(compiled, supplied));
     findings.extend(site.faults.iter().map(|fault| fault.locate(compiled)));
     findings.extend(merged.missing.into_iter().map(|missing| Diagnostic {
-        is_error: false,
+        check: Some(Check::Placeholder),
         message: format!("{}, or it stays a placeholder", missing.message),
         ..missing
     }));
@@ -41,12 +41,10 @@ pub(crate) fn render_site(
         paths = render_services(compiled, &site, selected, &mut findings)
             .map_err(|fault| vec![fault.locate(compiled)])?;
     }
-    if findings.iter().any(|finding| finding.is_error) {
-        return Err(findings);
-    }
+    let warnings = compiled.policy.judge(findings)?;
 
     paths.sort_by(|left, right| left.dest.cmp(&right.dest));
-    Ok((paths, findings))
+    Ok((paths, warnings))
 }
 
 fn render_services(
@@ -56,8 +54,7 @@ fn render_services(
     findings: &mut Vec<Diagnostic>,
 ) -> Result<Vec<Rendered>, Fault> {
     let batch = Batch::default();
-    let mut errors = HostFaults::default();
-    let mut warnings = HostFaults::default();
+    let mut faults = HostFaults::default();
     let mut doubts = HostFaults::default();
     let mut paths = Vec::new();
 
@@ -78,32 +75,36 @@ fn render_services(
             };
             let rendering = match renderer.render(target, host) {
                 Ok(rendering) => rendering,
-                Err(faults) => {
-                    errors.add(target, &faults);
+                Err(errors) => {
+                    faults.add(target, &errors);
                     continue;
                 }
             };
 
-            inspect(service, target, &rendering, &mut errors, &mut warnings);
-            warnings.add(target, &rendering.warnings);
+            inspect(compiled, service, target, &rendering, &mut faults);
             if selected.name.as_ref() != Some(target) {
                 doubts.add(target, &rendering.doubts);
                 continue;
             }
 
             // A file that was asked for cannot be written, whatever has caused its failure.
-            errors.add(target, &rendering.doubts);
+            faults.add(target, &rendering.doubts);
             let written = list_written(rendering);
             if let Some(message) = describe_stand_ins(&backends, &written, selected) {
-                warnings.add(target, &[Fault::new(&service.hook_key(), message)]);
+                let fault = Fault::new(&service.hook_key(), message);
+                faults.add(target, &[fault.with_check(Check::Placeholder)]);
             }
             paths.extend(written);
         }
     }
 
-    findings.extend(warnings.to_warnings(compiled, ""));
-    findings.extend(doubts.to_warnings(compiled, "this fails with placeholders for its secrets: "));
-    findings.extend(errors.to_errors(compiled));
+    for mut doubt in doubts.locate(compiled) {
+        doubt
+            .message
+            .insert_str(0, "this fails with placeholders for its secrets: ");
+        findings.push(doubt.with_check(Check::Placeholder));
+    }
+    findings.extend(faults.locate(compiled));
     Ok(paths)
 }
 

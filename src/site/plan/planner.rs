@@ -13,7 +13,7 @@ use crate::api::Api;
 use crate::fleet::history::WantedKeys;
 use crate::fleet::site::{Assignments, layout};
 use crate::review::join_names;
-use crate::site::{Diagnostic, Place};
+use crate::site::{Check, Diagnostic, Place};
 use crate::template::host::HostFacts;
 use crate::template::sandbox::Batch;
 
@@ -29,8 +29,7 @@ struct Planner<'a> {
     old: &'a SiteVersion,
     new: &'a SiteVersion,
     batch: &'a Batch,
-    errors: HostFaults,
-    warnings: HostFaults,
+    faults: HostFaults,
     doubts: HostFaults,
     plan: Plan,
 }
@@ -57,9 +56,7 @@ pub(crate) fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diag
     findings.extend(secrets::check(compiled, input.secrets));
     findings.extend(find_foreign_keys(input, &keys));
     findings.extend(new.faults.iter().map(|fault| fault.locate(compiled)));
-    if findings.iter().any(|finding| finding.is_error) {
-        return Err(findings);
-    }
+    findings = compiled.policy.judge(findings)?;
 
     let mut plan = compare_services(input, &old, &new, &mut findings);
     let transition = Transition {
@@ -74,18 +71,16 @@ pub(crate) fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diag
             .or_else(|| transition.find_port_swap())
             .or_else(|| transition.find_blocked_switch())
             .or_else(|| transition.find_blocked_takeover())
-            .map(|fault| fault.locate(compiled)),
+            .map(|fault| fault.with_check(Check::BlockedChange).locate(compiled)),
     );
     findings.extend(binding::check_hosts(input, &bound));
-    if findings.iter().any(|finding| finding.is_error) {
-        return Err(findings);
-    }
+    let warnings = compiled.policy.judge(findings)?;
 
     plan.follows = transition.list_follows();
     plan.waits = transition.list_waits();
     plan.notes.extend(transition.note_unbalanced_restarts());
     plan.rights = binding::compare_rights(&stored, &bound);
-    plan.warnings = findings;
+    plan.warnings = warnings;
     plan.warnings.extend(modes::warn_of_kept_modes(input));
     plan.missing_secrets = merged.missing;
     plan.notes.extend(describe_hosts(input, &stored, &bound));
@@ -110,7 +105,8 @@ fn find_foreign_keys(input: &PlanInput<'_>, wanted: &Keys) -> Option<Diagnostic>
         "creating the site would delete {}; choose another `name`, or remove these keys first",
         join_names(foreign.into_iter().map(String::as_str))
     );
-    Some(input.compiled.locate(Place::Key(&assignments, 1), message))
+    let error = input.compiled.locate(Place::Key(&assignments, 1), message);
+    Some(error.with_check(Check::ForeignKeys))
 }
 
 fn compare_services(
@@ -126,8 +122,7 @@ fn compare_services(
         old,
         new,
         batch: &batch,
-        errors: HostFaults::default(),
-        warnings: HostFaults::default(),
+        faults: HostFaults::default(),
         doubts: HostFaults::default(),
         plan: Plan::default(),
     };
@@ -138,14 +133,13 @@ fn compare_services(
         }
     }
 
-    findings.extend(planner.warnings.to_warnings(compiled, ""));
-    findings.extend(planner.errors.to_errors(compiled));
+    findings.extend(planner.faults.locate(compiled));
     for Diagnostic {
         file,
         line,
         message,
         ..
-    } in planner.doubts.to_errors(compiled)
+    } in planner.doubts.locate(compiled)
     {
         let note = format!("{file}:{line} fails with placeholders for its secrets: {message}");
         planner.plan.notes.push(note);
@@ -258,7 +252,7 @@ impl Planner<'_> {
                 "{} takes over the unit of {} on {host}, and cannot restart it in the same apply; apply the rename and the change of {edit} separately",
                 new.name, former.name
             );
-            return Err(Fault::new(&new.hook_key(), &message));
+            return Err(Fault::new(&new.hook_key(), &message).with_check(Check::BlockedChange));
         }
         Ok(())
     }
@@ -273,18 +267,17 @@ impl Planner<'_> {
         match renderer.render(target, self.to_facts(host)) {
             Ok(rendering) => {
                 inspect(
+                    self.input.compiled,
                     renderer.service,
                     target,
                     &rendering,
-                    &mut self.errors,
-                    &mut self.warnings,
+                    &mut self.faults,
                 );
-                self.warnings.add(target, &rendering.warnings);
                 self.doubts.add(target, &rendering.doubts);
                 Some(rendering)
             }
             Err(faults) => {
-                self.errors.add(target, &faults);
+                self.faults.add(target, &faults);
                 None
             }
         }

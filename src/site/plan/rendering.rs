@@ -14,7 +14,7 @@ use crate::agent::hook::{
 };
 use crate::fleet::site::layout;
 use crate::review::join_names;
-use crate::site::{Compiled, Diagnostic, undefined};
+use crate::site::{Check, Compiled, Diagnostic, undefined};
 use crate::template::engine::Options;
 use crate::template::host::HostFacts;
 use crate::template::sandbox::{Batch, Job, JobTemplate};
@@ -194,10 +194,11 @@ impl<'a> Renderer<'a> {
     }
 
     fn to_warning(&self, text: &str) -> Fault {
-        match text.split_once(':') {
+        let fault = match text.split_once(':') {
             Some((key, _)) if self.service.keys.contains_key(key) => Fault::new(key, text),
             Some(_) | None => Fault::new(&self.service.hook_key(), text),
-        }
+        };
+        fault.with_check(Check::DoubtfulTemplate)
     }
 
     /// Replaces the shown content of the templates, which are the first of `paths`.
@@ -300,36 +301,30 @@ impl HostFaults {
         }
     }
 
-    pub(super) fn to_errors(&self, compiled: &Compiled) -> Vec<Diagnostic> {
-        let mut errors = Vec::new();
+    /// Returns a diagnostic for each fault, with the warnings first.
+    pub(super) fn locate(&self, compiled: &Compiled) -> Vec<Diagnostic> {
+        let mut diagnostics = Vec::new();
         let mut definitions = BTreeSet::new();
 
         for (fault, hosts) in &self.0 {
-            let mut error = fault.locate(compiled);
-            error.message += &format!(" (on {})", join_names(hosts.iter().map(String::as_str)));
+            let mut found = fault.locate(compiled);
+            found.message += &format!(" (on {})", join_names(hosts.iter().map(String::as_str)));
 
             if let Some(expression) = undefined::parse_expression(&fault.message) {
-                error.message +=
+                found.check = Some(Check::UndefinedVariable);
+                found.message +=
                     "; correct the name, define it, or list it under `secrets` in service.yaml";
                 definitions.extend(undefined::find_similar(
                     expression,
                     compiled.unused_variables(),
                 ));
             }
-            errors.push(error);
+            diagnostics.push(found);
         }
 
-        errors.extend(definitions);
-        errors
-    }
-
-    pub(super) fn to_warnings(&self, compiled: &Compiled, preface: &str) -> Vec<Diagnostic> {
-        let mut warnings = self.to_errors(compiled);
-        for warning in &mut warnings {
-            warning.is_error = false;
-            warning.message.insert_str(0, preface);
-        }
-        warnings
+        diagnostics.sort_by_key(Diagnostic::is_error);
+        diagnostics.extend(definitions);
+        diagnostics
     }
 }
 

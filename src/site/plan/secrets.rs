@@ -7,7 +7,7 @@ use crate::fleet::history::ByteString;
 use crate::fleet::site::{StoredSite, layout};
 use crate::review::find_ciphertext;
 use crate::site::spelling::is_misspelling;
-use crate::site::{Compiled, Diagnostic, Place};
+use crate::site::{Check, Compiled, Diagnostic, Place};
 use crate::template::site::{Layer, SiteVars, VarValue};
 
 /// The secrets of a site after a change.
@@ -41,9 +41,8 @@ pub(super) fn merge(compiled: &Compiled, stored: &StoredSite, supplied: &Layer) 
 
     for name in missing {
         let message = format!("the secret {name} has no value; supply it with --secrets FILE");
-        merged
-            .missing
-            .push(compiled.locate(Place::Secret(name), message));
+        let error = compiled.locate(Place::Secret(name), message);
+        merged.missing.push(error.with_check(Check::MissingSecret));
     }
     merged
 }
@@ -63,7 +62,8 @@ pub(super) fn check(compiled: &Compiled, supplied: &Layer) -> Vec<Diagnostic> {
             let message = format!(
                 "the supplied secrets have {name}, but not {meant}; correct the name, or supply both"
             );
-            findings.push(compiled.locate(Place::Secret(meant), message));
+            let error = compiled.locate(Place::Secret(meant), message);
+            findings.push(error.with_check(Check::MistypedSecret));
             continue;
         }
 
@@ -78,9 +78,11 @@ pub(super) fn check(compiled: &Compiled, supplied: &Layer) -> Vec<Diagnostic> {
         };
 
         let message = format!("the supplied secret {name} {problem}");
-        findings.push(Diagnostic {
-            is_error: is_used,
-            ..compiled.locate(Place::Secret(name), message)
+        let found = compiled.locate(Place::Secret(name), message);
+        findings.push(if is_used {
+            found
+        } else {
+            found.with_check(Check::UnusedSecret)
         });
     }
 
@@ -89,10 +91,8 @@ pub(super) fn check(compiled: &Compiled, supplied: &Layer) -> Vec<Diagnostic> {
             let message = format!(
                 "this text is encrypted by {tool}, and hosts do not decrypt it; list a secret in `secrets`, and pipe it to --secrets"
             );
-            findings.push(Diagnostic {
-                is_error: false,
-                ..compiled.locate(Place::Key(key, line), message)
-            });
+            let found = compiled.locate(Place::Key(key, line), message);
+            findings.push(found.with_check(Check::EncryptedText));
         }
     }
     findings

@@ -105,7 +105,7 @@ impl Fleet {
 
     fn find_error(&self) -> String {
         let findings = self.try_plan().expect_err("an invalid site");
-        let error = findings.iter().find(|finding| finding.is_error);
+        let error = findings.iter().find(|finding| finding.is_error());
         error.expect("an error").to_string()
     }
 
@@ -258,7 +258,7 @@ fn two_services_cannot_swap_a_port() {
 
     let error = fleet.find_error();
     assert!(
-        error.ends_with("move the services in two applies"),
+        error.ends_with("move the services in two applies [blocked-change]"),
         "{error}"
     );
 }
@@ -279,7 +279,7 @@ fn an_undefined_variable_has_a_remedy_and_the_line_of_a_similar_one() {
         let findings = fleet.try_plan().expect_err("an invalid site");
         let places = findings
             .iter()
-            .map(|finding| (finding.file.as_str(), finding.line, finding.is_error));
+            .map(|finding| (finding.file.as_str(), finding.line, finding.is_error()));
         assert_eq!(
             Vec::from_iter(places),
             [(PAGE, 1, true), ("group_vars/web.yml", 2, true)]
@@ -366,7 +366,10 @@ fn a_balancer_cannot_switch_to_a_service_that_needs_the_old_port() {
     fleet.write("services/store/service.yaml", "restart: store\nport: 80\n");
 
     let error = fleet.find_error();
-    assert!(error.ends_with("give store another port"), "{error}");
+    assert!(
+        error.ends_with("give store another port [blocked-change]"),
+        "{error}"
+    );
 
     fleet.write("services/store/service.yaml", "restart: store\nport: 81\n");
     let plan = fleet.try_plan().expect("the ports differ").0;

@@ -11,7 +11,7 @@ use crate::agent::hook::site::{KeySource, SiteSettings, to_backend};
 use crate::api::Api;
 use crate::fleet::history::ByteString;
 use crate::fleet::site::{Assignments, SiteStatus, StoredSite, layout};
-use crate::site::{Compiled, Diagnostic, Place};
+use crate::site::{Check, Compiled, Diagnostic, Place};
 use crate::template::site::Backend;
 
 /// The address of a host whose real address is unknown. RFC 5737 reserves it for examples.
@@ -45,6 +45,7 @@ pub(super) struct ServiceVersion {
 pub(super) struct Fault {
     pub(super) key: String,
     pub(super) line: usize,
+    pub(super) check: Option<Check>,
     pub(super) message: String,
 }
 
@@ -140,6 +141,17 @@ impl ServiceVersion {
         self.hooks.get(*self.targets.get(target)?)
     }
 
+    /// Returns the key and the content of the template or the file that gives `dest`.
+    pub(super) fn find_source(&self, dest: &str) -> Option<(&String, &ByteString)> {
+        let name = dest.trim_start_matches('/');
+        [format!("{name}.j2"), name.to_owned()]
+            .iter()
+            .find_map(|name| {
+                self.keys
+                    .get_key_value(&layout::file_key(&self.site, &self.name, name))
+            })
+    }
+
     pub(super) fn find_settings(&self, target: &str) -> Option<&SiteSettings> {
         self.find_hook(target)?.site.as_ref()
     }
@@ -219,12 +231,23 @@ impl Fault {
         Self {
             key: key.to_owned(),
             line,
+            check: None,
             message: reason.trim_start().to_owned(),
         }
     }
 
+    pub(super) fn with_check(self, check: Check) -> Self {
+        Self {
+            check: Some(check),
+            ..self
+        }
+    }
+
     pub(super) fn locate(&self, compiled: &Compiled) -> Diagnostic {
-        compiled.locate(Place::Key(&self.key, self.line), self.message.clone())
+        Diagnostic {
+            check: self.check,
+            ..compiled.locate(Place::Key(&self.key, self.line), self.message.clone())
+        }
     }
 }
 

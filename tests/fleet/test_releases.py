@@ -11,6 +11,7 @@ from typing import NamedTuple
 import pytest
 from fixture.fleet import Fleet, Host, request
 from fixture.processes import TIMEOUT, run, wait_for
+from fixture.recorded_site import WORKERS, RecordedSite
 
 
 class Release(NamedTuple):
@@ -23,6 +24,7 @@ RELEASES = {
     "0.2.0": Release("65ddf17c", "127.33.0.4", 4),
     "0.3.0": Release("6f24796d", "127.33.0.5", 5),
     "0.4.0": Release("41941692", "127.33.0.6", 6),
+    "0.5.0": Release("c5af890b", "127.33.0.7", 7),
 }
 
 
@@ -51,7 +53,7 @@ def fleet(request, programs, processes):
     return unpack(programs, processes, RELEASES[request.param], "fleet")
 
 
-@pytest.fixture(params=["0.3.0", "0.4.0"])
+@pytest.fixture(params=["0.3.0", "0.4.0", "0.5.0"])
 def busy_fleet(request, programs, processes):
     """In the rollout `web`, w1 has the turn, w2 waits, and w3 is drained. The rollout `db` has halted at w1, and w4 reboots."""
     return unpack(programs, processes, RELEASES[request.param], "busy")
@@ -240,9 +242,10 @@ def list_halts(rollouts):
     return {rollout["hook"]: rollout["halt"]["host"] for rollout in rollouts if rollout["halt"]}
 
 
+@pytest.mark.parametrize("release", ["0.4.0", "0.5.0"])
 @pytest.mark.parametrize(("open_data", "is_raised"), [(start_member, False), (start_member, True), (restore_member, True)])
-def test_an_upgrade_during_a_halt_runs_no_command_and_ends_no_halt(programs, processes, open_data, is_raised):
-    fleet = unpack(programs, processes, RELEASES["0.4.0"], "halted")
+def test_an_upgrade_during_a_halt_runs_no_command_and_ends_no_halt(programs, processes, release, open_data, is_raised):
+    fleet = unpack(programs, processes, RELEASES[release], "halted")
     halts = list_halts(read_stored_overview(fleet)["rollouts"])
     assert set(halts) == {"local", "stored", "edited"}
     commands = fleet.folder / "commands"
@@ -314,3 +317,54 @@ def test_neither_an_upgrade_nor_prune_removes_a_file_or_runs_a_command(programs,
     # 0.4.0 has not recorded whether a file existed before its hook, so even a retirement must leave the file.
     del hooks["paused"]
     apply_hooks()
+
+
+def open_site(programs, processes, release, is_restored=False):
+    site = RecordedSite(programs, processes, release.address)
+    archive = Path(__file__).parents[1] / f"data/releases/{release.commit}.tar.gz"
+    run("tar", "-xf", archive, "-C", processes.folder, "--strip-components=1", "site")
+
+    if is_restored:
+        shutil.rmtree(site.member.data)
+        site.fleet.ctl("snapshot", "restore", processes.folder / "backup.snap", "--name", "n1", "--data-dir", site.member.data)
+    site.start_member()
+    site.start_recorded_workers()
+    wait_for(lambda: site.member.ctl("host", "list").count("up to date") == 2 * len(WORKERS), "both services report")
+    return site
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_an_unchanged_site_restarts_nothing_and_takes_its_next_change(programs, processes, is_restored):
+    site = open_site(programs, processes, RELEASES["0.5.0"], is_restored)
+    if is_restored:
+        # A restored cluster asks for one apply, before which it retires nothing.
+        site.apply()
+
+    for _ in range(2):
+        site.ctl("plan", ".", "--strict")
+        assert site.apply() == dict.fromkeys(WORKERS, "unchanged")
+        site.member.ctl("cluster-version", "raise")
+
+    # The stored secret is still there, and `prepare` has run already.
+    site.replace("site.yaml", '"two"', '"three"')
+    site.apply()
+    for name, host in site.hosts.items():
+        assert host.take_steps() == ["web restart"]
+        assert host.read("/srv/web/page") == f"three on {name}\n"
+        assert host.read("/srv/web/env") == "PASSWORD=first password\n"
+
+
+def test_a_site_remembers_its_history_and_which_paths_it_has_created(programs, processes):
+    site = open_site(programs, processes, RELEASES["0.5.0"])
+    recorded = json.loads((processes.folder / "history.json").read_text())
+    assert narrow(json.loads(site.member.ctl("-o", "json", "history")), recorded) == recorded
+
+    site.write_groups({"web": {"hosts": WORKERS}})
+    shutil.rmtree(site.path / "services")
+    site.apply()
+    for host in site.hosts.values():
+        assert host.take_steps() == ["web stop"]
+        assert list(host.root.glob("srv/web/*")) == []
+        assert host.read("/srv/cache.conf") == "size 1\n"
+        assert host.read("/etc/systemd/system/web.service") is None
+        assert host.read("/etc/systemd/system/cache.service") is not None

@@ -117,6 +117,9 @@ pub fn command() -> Command {
             flag("dry-run")
                 .help("Print the changes that would be made and change nothing")
                 .conflicts_with("validate"),
+            flag("change-site")
+                .help("Let --join take this host out of a site whose services it still runs")
+                .requires("join"),
             Arg::new("root")
                 .long("root")
                 .value_name("DIR")
@@ -185,6 +188,7 @@ fn source_arguments() -> [Arg; 7] {
 struct Options {
     source: Source,
     is_join: bool,
+    may_change_site: bool,
     validate: bool,
     dry_run: bool,
     root: PathBuf,
@@ -236,6 +240,7 @@ impl Options {
         Ok(Self {
             source,
             is_join,
+            may_change_site: matches.get_flag("change-site"),
             validate: matches.get_flag("validate"),
             dry_run: matches.get_flag("dry-run"),
             root,
@@ -320,9 +325,11 @@ impl Options {
         let Outcome::Plan(mut plan) = prepared.outcome else {
             return refuse(join::Refusal::NoOptions);
         };
-        let accepted = join::check(&self.root, &prepared.etcd_options, report)
-            .and_then(|()| join::keep_document(&mut plan, document));
-        if let Err(refusal) = accepted {
+        let mut accepted = join::check(&self.root, &prepared.etcd_options, report);
+        if !self.may_change_site {
+            accepted = accepted.and_then(|()| join::check_site(&self.root, &plan));
+        }
+        if let Err(refusal) = accepted.and_then(|()| join::keep_document(&mut plan, document)) {
             return refuse(refusal);
         }
 

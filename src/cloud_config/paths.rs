@@ -20,6 +20,9 @@ pub(super) const FILE_RECORD: &str = "/var/lib/etcd-cloudinit/files";
 /// The directory from which `etcd-hooks.service` loads hooks.
 pub(super) const HOOK_DIRECTORY: &str = "/etc/etcd/hooks.d/";
 
+/// The directory in which `etcd-hooks.service` keeps the hooks that it has loaded from keys.
+pub(super) const HOOK_STATE_DIRECTORY: &str = "/var/lib/etcd-hooks";
+
 /// The path of the cloud-config document that `etcd-cloudinit.service` gets as a systemd
 /// credential.
 pub(super) const DOCUMENT: &str = "/etc/credstore/etcd.cloud-config";

@@ -63,8 +63,14 @@ shop_set() {
   echo "$2: $3" >>"$(shop_path "$1")"
 }
 
-# shop_place GROUP hosts|services LIST: replace a list of a group.
-shop_place() { shop_edit site.yaml "/^  $1:/s/$2: \[[^]]*\]/$2: [$3]/"; }
+# shop_join HOST: join a host that has the package again.
+shop_join() { shop_run "etcdctl site user-data $1 | ssh root@$1 etcd-cloudinit --join -"; }
+
+# shop_place GROUP hosts|services LIST: replace a list of a group. h1 opts in to the site only once a group names it.
+shop_place() {
+  shop_edit site.yaml "/^  $1:/s/$2: \[[^]]*\]/$2: [$3]/"
+  [[ $3 != *h1* ]] || print_failure 0 shop_join h1 >/dev/null
+}
 
 # shop_apply: commit and apply the checkout, and check that the next plan is empty. It saves time by skipping the canary's hold.
 shop_apply() {

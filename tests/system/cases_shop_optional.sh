@@ -73,7 +73,7 @@ scenario_shop_adoption() { # optional
   local before unit=/etc/systemd/system/wiki.service announcer=/etc/etcd/announce.d/wiki.conf
   sed 's,/srv/shop 8000,/srv 8002,' "$(shop_path unit)" | shop_write "services/wiki/files$unit"
   host_run h1 etcdctl set /config/wiki/unit "$(cat "$(shop_path "services/wiki/files$unit")")"$'\n' >/dev/null
-  host_run h1 'cat >/etc/etcd/hooks.d/wiki.yaml && systemctl reload etcd-hooks' <<END
+  host_run h1 'cat >/etc/etcd/hooks.d/wiki.yaml && systemctl reload-or-restart etcd-hooks' <<END
 key: /config/wiki
 files:
   - {dest: $unit, copy: /config/wiki/unit, mode: "0644"}
@@ -90,6 +90,7 @@ END
 
   printf '%s\n' 'restart: wiki' 'port: 8002' 'healthy-for: 0' | shop_write services/wiki/service.yaml
   echo '  wiki: {hosts: [h1], services: [wiki]}' >>"$(shop_path site.yaml)"
+  print_failure 0 shop_join h1 >/dev/null
   shop_apply
   host_run h1 'rm /etc/etcd/hooks.d/wiki.yaml && systemctl reload etcd-hooks'
   within 30 host_run h1 etcdctl get /services/production.wiki/h1

@@ -26,6 +26,8 @@ const CLUSTER_OPTIONS: [&str; 4] = [
     "ETCD_PEERS_FILE",
 ];
 
+const OTHER_CLUSTER: &str = "names another cluster";
+
 /// A reason why the cloud-config cannot be applied, given what the host's etcd data directory
 /// already holds.
 #[derive(Debug, thiserror::Error)]
@@ -43,12 +45,13 @@ pub(in crate::cloud_config) enum Conflict {
     #[error(
         "this host would lose its own data: {directory} holds {contents}, and the document {change}. Save the keys with \
          'etcdctl export', for 'etcdctl import' after the join. Then run 'systemctl stop etcd; mv {directory} {directory}.old', and repeat \
-         this command"
+         this command{alternative}"
     )]
     WouldLose {
         directory: String,
         contents: String,
         change: &'static str,
+        alternative: &'static str,
     },
     #[error(
         "the data of this host belongs to the member {stored}, but the document names it {wanted}; set name: {stored}"
@@ -68,10 +71,17 @@ pub(super) fn check(
     };
 
     if let Some(change) = find_destructive_change(&member, current, next) {
+        let may_be_growing = member.is_alone && change == OTHER_CLUSTER;
+        let alternative = if may_be_growing {
+            ". To grow this cluster instead, keep its data, join the new members first, and this host last"
+        } else {
+            ""
+        };
         return Err(Conflict::WouldLose {
             directory: directory.to_owned(),
             contents: describe(&member),
             change,
+            alternative,
         });
     }
 
@@ -126,7 +136,7 @@ fn find_destructive_change(
     } else if Path::new(data_directory(current)) != Path::new(data_directory(next)) {
         Some("has another data-dir")
     } else if names_other_cluster(member, current, next) {
-        Some("names another cluster")
+        Some(OTHER_CLUSTER)
     } else {
         None
     }

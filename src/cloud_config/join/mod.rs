@@ -2,10 +2,11 @@
 //!
 //! A join applies a cloud-config as usual, with two additions:
 //!
-//! - It refuses a cloud-config that would not take effect on this host.
+//! - It refuses a cloud-config that would not take effect on this host, or would abandon its data or its services.
 //! - It saves the cloud-config where `etcd-cloudinit.service` finds it at each boot.
 
 mod data;
+mod site;
 
 use std::fs;
 use std::path::Path;
@@ -38,6 +39,8 @@ pub(super) enum Refusal {
     Overridden { variable: String, file: String },
     #[error(transparent)]
     Data(#[from] data::Conflict),
+    #[error(transparent)]
+    Site(#[from] site::Departure),
 }
 
 /// Checks that the host can run etcd with `wanted`, the options from the cloud-config. `root` is
@@ -75,6 +78,11 @@ pub(super) fn check(root: &Path, wanted: &EtcdOptions, report: &Report) -> Resul
     }
 
     Ok(data::check(root, &service.values, &next)?)
+}
+
+/// Checks that `plan` leaves the host in the site whose services it runs.
+pub(super) fn check_site(root: &Path, plan: &Plan) -> Result<(), Refusal> {
+    Ok(site::check(root, plan)?)
 }
 
 /// Adds steps to `plan` that save the cloud-config from `user_data` on the host, so that every

@@ -29,6 +29,8 @@ write_files:
 
 /// The settings that differ between a member and a worker.
 struct HostConfig {
+    /// The site that the host opts in to, and whose apply role is therefore root on it.
+    site: Option<String>,
     etcd: Value,
     roles: BTreeMap<String, Permissions>,
     units: &'static [&'static str],
@@ -39,7 +41,8 @@ pub(crate) fn command() -> Command {
         .about("Print the cloud-config of a host of the site. Needs no cluster.")
         .after_help(
             "Example: etcdctl site user-data h1 | ssh root@h1 etcd-cloudinit --join -\n\n\
-             The output has the fleet's secret for a member, and a join token for a worker. Keep it out of git.",
+             The output has the fleet's secret for a member, and a join token for a worker. Keep it out of git. \
+             A member opts in to the site only if a group names it.",
         )
         .args([
             Arg::new("host").value_name("HOST").required_unless_present("role").help("Name of a member, or of a host in a group."),
@@ -63,7 +66,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     };
     credentials.keep_secret(&secret)?;
 
-    let text = config.format(&header.name);
+    let text = config.format();
     Ok(global
         .output
         .print_result(&text, &json!({ "userData": text }))?)
@@ -83,24 +86,8 @@ pub(super) fn list_roles(header: &Header) -> BTreeMap<String, Permissions> {
 }
 
 fn configure_host(header: &Header, secret: &Secret, name: &str) -> Result<HostConfig, Exit> {
-    let members = list_members(header)?;
     if let Some(index) = header.members.keys().position(|member| member == name) {
-        let to_peer = |address: &Address| address.with_port(PEER_PORT).to_string();
-        let peers: Vec<String> = members.iter().map(to_peer).collect();
-        let etcd = json!({
-            "name": name,
-            "addr": members[index].to_string(),
-            "peer-addr": peers[index],
-            "peers": peers,
-            "cluster-size": members.len(),
-            "tls": "managed",
-            "secret": secret.to_hex(),
-        });
-        return Ok(HostConfig {
-            etcd,
-            roles: list_roles(header),
-            units: &["etcd.service", "etcd-backup.timer"],
-        });
+        return configure_member(header, secret, name, index);
     }
 
     if !header.hosts.contains(name) {
@@ -111,7 +98,41 @@ fn configure_host(header: &Header, secret: &Secret, name: &str) -> Result<HostCo
             header.name
         )));
     }
-    configure_worker(&members, secret, name, format!("{}.host", header.name))
+    configure_worker(header, secret, name, format!("{}.host", header.name))
+}
+
+/// Returns the settings of the member `name`, which has this `index` in `members`.
+fn configure_member(
+    header: &Header,
+    secret: &Secret,
+    name: &str,
+    index: usize,
+) -> Result<HostConfig, Exit> {
+    let members = list_members(header)?;
+    let to_peer = |address: &Address| address.with_port(PEER_PORT).to_string();
+    let peers: Vec<String> = members.iter().map(to_peer).collect();
+    let mut etcd = json!({
+        "name": name,
+        "addr": members[index].to_string(),
+        "peer-addr": peers[index],
+        "tls": "managed",
+        "secret": secret.to_hex(),
+    });
+
+    // Give a single member no list, because etcd founds a cluster alone only without `peers`.
+    if members.len() > 1 {
+        etcd["peers"] = json!(peers);
+        etcd["cluster-size"] = json!(members.len());
+    }
+
+    // Opt in only a member that a group names, because root on a member controls the whole cluster.
+    let is_in_group = header.hosts.contains(name);
+    Ok(HostConfig {
+        site: is_in_group.then(|| header.name.clone()),
+        etcd,
+        roles: list_roles(header),
+        units: &["etcd.service", "etcd-backup.timer"],
+    })
 }
 
 fn configure_role(header: &Header, secret: &Secret, role: &str) -> Result<HostConfig, Exit> {
@@ -122,20 +143,21 @@ fn configure_role(header: &Header, secret: &Secret, role: &str) -> Result<HostCo
             header.name
         )));
     }
-    configure_worker(&list_members(header)?, secret, "$hostname", role.to_owned())
+    configure_worker(header, secret, "$hostname", role.to_owned())
 }
 
 fn configure_worker(
-    members: &[Address],
+    header: &Header,
     secret: &Secret,
     name: &str,
     role: String,
 ) -> Result<HostConfig, Exit> {
     // Give the token no expiry, because the worker enrols with it again after a rebuild of the cluster.
     let token = make_claims(secret, role, None)?.sign(secret).to_text();
-    let peers: Vec<String> = members.iter().map(Address::to_string).collect();
+    let peers = Vec::from_iter(list_members(header)?.iter().map(Address::to_string));
 
     Ok(HostConfig {
+        site: Some(header.name.clone()),
         etcd: json!({ "name": name, "proxy": "on", "peers": peers, "join-token": token }),
         roles: BTreeMap::new(),
         units: &["etcd.service"],
@@ -144,8 +166,13 @@ fn configure_worker(
 
 impl HostConfig {
     /// Returns the user-data. Values are written as JSON, so that YAML cannot take a name for a number or a flag.
-    fn format(&self, site: &str) -> String {
-        let mut lines = vec![format!("site: {}", json!(site)), String::from("etcd:")];
+    fn format(&self) -> String {
+        let mut lines = Vec::new();
+        if let Some(site) = &self.site {
+            lines.push(format!("site: {}", json!(site)));
+        }
+
+        lines.push(String::from("etcd:"));
         for (option, value) in self.etcd.as_object().into_iter().flatten() {
             lines.push(format!("  {option}: {value}"));
         }
@@ -191,10 +218,10 @@ mod tests {
             roles: BTreeSet::from([String::from("web")]),
         };
 
-        for (host, peers) in [("h1", "[fd00::1]:7001"), ("no", "[fd00::1]:2379")] {
+        for (host, peers) in [("h1", None), ("no", Some("[fd00::1]:2379"))] {
             let text = configure_host(&header, &secret, host)
                 .expect("the site has the host")
-                .format(&header.name);
+                .format();
             assert_eq!(text.contains(&hex), host == "h1");
 
             let mut report = Report::default();
@@ -207,7 +234,8 @@ mod tests {
                 .values;
             assert!(report.is_clean(), "{}", report.to_text(host));
             assert_eq!(options["ETCD_NAME"].value, host);
-            assert_eq!(options["ETCD_PEERS"].value, peers);
+            let listed = options.get("ETCD_PEERS");
+            assert_eq!(listed.map(|option| option.value.as_str()), peers);
         }
 
         assert!(configure_host(&header, &secret, "h9").is_err());

@@ -18,6 +18,8 @@ pub(super) struct Policy {
     pub(super) is_patient: bool,
     /// Whether the command reloads its password and certificate, which it may outlast.
     pub(super) reloads_credentials: bool,
+    /// Whether the command acts for the host on which it runs, so that a site in the working directory is irrelevant.
+    pub(super) acts_for_host: bool,
     pub(super) socket: SocketUse,
 }
 
@@ -37,11 +39,13 @@ const REQUEST: Policy = Policy {
     is_endless: false,
     is_patient: false,
     reloads_credentials: false,
+    acts_for_host: false,
     socket: SocketUse::IfPresent,
 };
 
 const SERVICE: Policy = Policy {
     reloads_credentials: true,
+    acts_for_host: true,
     socket: SocketUse::Expected,
     ..REQUEST
 };
@@ -98,9 +102,12 @@ pub(super) fn announce(_: &ArgMatches) -> Policy {
     }
 }
 
-pub(super) fn reboot(_: &ArgMatches) -> Policy {
+pub(super) fn reboot(matches: &ArgMatches) -> Policy {
+    let manages_lock =
+        matches.get_flag("status") || matches.contains_id("max") || matches.contains_id("host");
     Policy {
         is_patient: true,
+        acts_for_host: !manages_lock,
         ..SERVICE
     }
 }

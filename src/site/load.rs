@@ -6,10 +6,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use super::diagnostic::{Diagnostic, Findings};
+use super::document::Document;
 use super::inventory::{Header, Inventory};
+use super::schema::SITE_SCHEMA;
 use super::sources::{ANSIBLE_CONFIG, SITE_FILE, SourceFile, Sources, is_leftover, is_yaml};
 use super::spelling::is_misspelling;
 use crate::fleet::history::{APPLY_BYTES_MAX, APPLY_KEYS_MAX};
+use crate::fleet::site::layout::is_valid_name;
 use crate::keys_file::{IncludeError, Includes};
 use crate::util::user_file::{self, SIZE_MAX};
 use crate::yaml::node::Value;
@@ -64,14 +67,43 @@ pub(crate) fn find_site_file(path: &Path) -> Option<PathBuf> {
     (is_site && !is_keys_file).then_some(file)
 }
 
-/// Returns whether a file has only the name of a site file, as an Ansible playbook may. An empty or
+/// Returns whether nothing shows that a file with the name of a site file belongs to a site. Other programs have a
+/// `site.yaml` too, even with `members` or `groups`. `has_login` says whether the user has credentials for a name.
+pub(crate) fn is_for_other_program(file: &Path, has_login: impl Fn(&str) -> bool) -> bool {
+    if lacks_site_settings(file) {
+        return true;
+    }
+
+    let sources = read_site_file(file);
+    let document = Document::read_part(&sources, &sources.site_file, &["name"]);
+    let name = document
+        .as_ref()
+        .and_then(|document| document.root.get("name")?.scalar());
+    let is_logged_in = name.is_some_and(|name| is_valid_name(name) && has_login(name));
+    let is_from_init = file.with_file_name(SITE_SCHEMA).is_file();
+    if is_logged_in || is_from_init {
+        return false;
+    }
+
+    let can_connect = Inventory::read_without_groups(&sources).is_some();
+    let is_site = can_connect && (has_services(file) || read_header(file).is_ok());
+    !is_site
+}
+
+/// Returns whether a file is valid YAML without `members` and `groups`, as an Ansible playbook is. An empty or
 /// unreadable file may be a damaged site.
-pub(crate) fn is_for_other_program(file: &Path) -> bool {
+fn lacks_site_settings(file: &Path) -> bool {
     let text = user_file::read(file, SIZE_MAX).unwrap_or_default();
     let Ok((root, _)) = read_first(&text) else {
         return false;
     };
     root.value != Value::Null && root.get("members").is_none() && root.get("groups").is_none()
+}
+
+fn has_services(site_file: &Path) -> bool {
+    let entries = site_file.with_file_name("services").read_dir();
+    let mut services = entries.into_iter().flatten().flatten();
+    services.any(|service| service.path().join("service.yaml").is_file())
 }
 
 /// Reads all files that can affect the site.
@@ -103,14 +135,24 @@ pub(crate) fn read_header(site_file: &Path) -> Result<Header, Vec<Diagnostic>> {
 
 /// Reads only the site's name and members, so that no other mistake prevents an undo or hides the status.
 pub(crate) fn read_name_and_members(site_file: &Path) -> Result<Header, Vec<Diagnostic>> {
-    let (root, name) = split(site_file)?;
-    let loader = Loader::new(&root, &name);
-    if let Some(header) = Inventory::read_without_groups(&loader.sources) {
+    if let Some(header) = Inventory::read_without_groups(&read_site_file(site_file)) {
         return Ok(header);
     }
 
     // Let the reader of the whole file describe the mistake.
     read_header(site_file)
+}
+
+/// Reads the site file without asking git about a link, so no message may quote the result. An unreadable file is empty.
+fn read_site_file(site_file: &Path) -> Sources {
+    let file = SourceFile {
+        bytes: user_file::read_bytes(site_file, APPLY_BYTES_MAX as u64).unwrap_or_default(),
+        is_executable: false,
+    };
+    Sources {
+        site_file: SITE_FILE.to_owned(),
+        files: BTreeMap::from([(SITE_FILE.to_owned(), file)]),
+    }
 }
 
 /// Returns the canonical directory of a site file, and the file's name.
@@ -272,7 +314,7 @@ fn describe_error(error: &IncludeError, is_link: bool) -> String {
     } else if is_link {
         // Give one message for all causes, so that it does not reveal which files exist elsewhere.
         String::from(
-            "a link must lead to a file that git tracks in the site's repository or, without git, to one in the site's directory; \
+            "a link must lead to a checked-out file that git tracks in the site's repository or, without git, to one in the site's directory; \
              for a link on the host, use `link` below `files` in service.yaml",
         )
     } else {

@@ -164,6 +164,11 @@ def test_an_older_commit_needs_consent(site):
     assert f"commit {older}+dirty" in site.ctl("history", "web")
 
 
+def test_the_reboot_lock_is_that_of_the_site(site):
+    site.ctl("reboot", "--max", "2")
+    assert "Max: 2" in site.ctl("reboot", "--status")
+
+
 def test_the_plan_names_a_pause_and_an_open_change(site):
     write_version(site, "two")
     site.ctl("rollout", "pause", "web")

@@ -6,25 +6,26 @@ use std::path::{Path, PathBuf};
 use clap::ArgMatches;
 use nix::unistd::geteuid;
 
+use super::credentials::Credentials;
 use crate::ctl::Exit;
 use crate::ctl::terminal::diff::to_safe_line;
-use crate::site::{Diagnostic, find_site_file};
+use crate::site::{Diagnostic, find_site_file, is_for_other_program};
 
 /// The mode bits of a directory such as `/tmp`: sticky, and writable by all.
 const SHARED_DIRECTORY: u32 = 0o1002;
 
-/// Returns the site file of `--site`, or else the one in or above the current directory.
-pub(super) fn find_site(matches: &ArgMatches) -> Result<Option<PathBuf>, Exit> {
-    if let Some(path) = matches.get_one::<PathBuf>("site") {
-        return require_site_at(path).map(Some);
-    }
-    Ok(find_enclosing_site())
+/// Returns the nearest site file in or above the current directory that is not another program's.
+pub(super) fn find_enclosing_site() -> Option<PathBuf> {
+    let has_login =
+        |name: &str| Credentials::locate(name).is_ok_and(|found| found.directory.is_dir());
+    let mut files = list_enclosing_files().into_iter();
+    files.find(|file| !is_for_other_program(file, has_login))
 }
 
-pub(super) fn find_enclosing_site() -> Option<PathBuf> {
+fn list_enclosing_files() -> Vec<PathBuf> {
     let current = std::env::current_dir().unwrap_or_default();
-    let mut files = current.ancestors().filter_map(find_site_file);
-    files.find(|file| !is_from_stranger(file))
+    let files = current.ancestors().filter_map(find_site_file);
+    files.filter(|file| !is_from_stranger(file)).collect()
 }
 
 /// Returns whether another user has put `file` into a shared directory. Such a file must not choose
@@ -40,8 +41,15 @@ fn is_from_stranger(file: &Path) -> bool {
     is_shared && !is_own
 }
 
+/// Returns the site file of `--site`, or else the one in or above the current directory.
 pub(super) fn require_site(matches: &ArgMatches) -> Result<PathBuf, Exit> {
-    find_site(matches)?.ok_or_else(|| {
+    if let Some(path) = matches.get_one::<PathBuf>("site") {
+        return require_site_at(path);
+    }
+
+    // Accept a doubtful file too, so that the command reports the mistakes of a new site.
+    let found = find_enclosing_site().or_else(|| list_enclosing_files().into_iter().next());
+    found.ok_or_else(|| {
         Exit::usage("found no site.yaml in or above the current directory; pass --site, or create a site with etcdctl init")
     })
 }

@@ -1,15 +1,15 @@
 //! Directs an ordinary command to the cluster of the site in which it runs.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
 
 use super::credentials::connect_options;
-use super::locate::find_site;
-use crate::ctl::policy::{Policy, SocketUse};
+use super::locate::{find_enclosing_site, require_site_at};
+use crate::ctl::policy::Policy;
 use crate::ctl::{Exit, GlobalOptions, Output};
 use crate::host::stderr;
-use crate::site::{find_site_file, is_for_other_program, read_name_and_members};
+use crate::site::{find_site_file, read_name_and_members};
 
 /// The commands that show or name a site's services or changes. They must never reach another
 /// cluster by default.
@@ -22,9 +22,9 @@ pub(in crate::ctl) fn select_cluster(
     global: GlobalOptions,
     matches: &ArgMatches,
 ) -> Result<GlobalOptions, Exit> {
-    let is_explicit = matches.get_one::<PathBuf>("site").is_some();
+    let given = matches.get_one::<PathBuf>("site");
     if has_site_argument(verb, matches) {
-        if is_explicit {
+        if given.is_some() {
             return Err(Exit::usage(format!(
                 "{verb} takes the site as its argument, not as --site"
             )));
@@ -32,45 +32,49 @@ pub(in crate::ctl) fn select_cluster(
         return Ok(global);
     }
 
-    // A host's own services use its daemon, whatever their working directory is.
-    let is_host_service = matches!(policy.socket, SocketUse::Expected);
-    if !policy.uses_cluster || (is_host_service && !is_explicit) {
+    if !policy.uses_cluster {
         return Ok(global);
     }
-    let Some(file) = find_site(matches)? else {
+    match given {
+        Some(path) => connect(&global, &require_site_at(path)?),
+        None if policy.acts_for_host => Ok(global),
+        None => select_enclosing_site(verb, global),
+    }
+}
+
+fn select_enclosing_site(verb: &str, global: GlobalOptions) -> Result<GlobalOptions, Exit> {
+    let Some(file) = find_enclosing_site() else {
         return Ok(global);
     };
-
-    let header = read_name_and_members(&file);
-    let has_header = header.is_ok();
-
-    // Ignore a site.yaml that merely lies around, such as an Ansible playbook.
-    let is_site = || {
-        let has_services = file.with_file_name("services").is_dir();
-        (has_services || has_header) && !is_for_other_program(&file)
+    let exit = match connect(&global, &file) {
+        Ok(options) => return Ok(options),
+        Err(exit) => exit,
     };
-    let is_required = is_explicit || (SITE_VERBS.contains(&verb) && is_site());
-    let connected = header.map_err(Exit::from).and_then(|header| {
-        let options = connect_options(&global, &header)?;
-        Ok(GlobalOptions {
-            site: Some(header.name),
-            ..options
-        })
-    });
-    match connected {
-        // Other commands must keep working for root on a member, who needs no certificate.
-        Err(exit) if !is_required => {
-            if is_site() && !global.has_given_peers && global.output != Output::Json {
-                stderr::line(format_args!(
-                    "etcdctl: warning: ignoring {}: {}",
-                    file.display(),
-                    exit.reason()
-                ));
-            }
-            Ok(global)
-        }
-        result => result,
+
+    // Let other commands continue, because root on a member needs no certificate.
+    let is_site_verb = SITE_VERBS.contains(&verb);
+    if is_site_verb && !global.has_given_peers {
+        return Err(exit);
     }
+
+    let may_expect_site = is_site_verb || !global.has_given_peers;
+    if may_expect_site && global.output != Output::Json {
+        stderr::line(format_args!(
+            "etcdctl: warning: ignoring {}: {}",
+            file.display(),
+            exit.reason()
+        ));
+    }
+    Ok(global)
+}
+
+fn connect(global: &GlobalOptions, site_file: &Path) -> Result<GlobalOptions, Exit> {
+    let header = read_name_and_members(site_file)?;
+    let options = connect_options(global, &header)?;
+    Ok(GlobalOptions {
+        site: Some(header.name),
+        ..options
+    })
 }
 
 fn has_site_argument(verb: &str, matches: &ArgMatches) -> bool {

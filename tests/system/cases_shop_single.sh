@@ -30,7 +30,7 @@ case_single() {
   print_failure 0 shop_run 'etcdctl site login; etcdctl apply .' >/dev/null
 
   is 'shop 1.3.0 on h2' host_run h6 curl http://h2:8000/
-  says "$(host_run h6 curl -k "https://h2:4001/v2/keys/open" -X PUT 2>&1 || true)" 'Insufficient credentials|certificate required'
+  says "$(host_run h6 curl -k "https://h2:4001/v2/keys/open" -X PUT)" 'not enrolled'
   shop_run 'etcdctl reboot --max 2' >/dev/null
   says "$(host_run h2 etcdctl reboot --status)" 'Max: 2'
 }

@@ -12,7 +12,7 @@ use crate::cluster::secret::Secret;
 use crate::ctl::security::secret::generate;
 use crate::ctl::{Exit, GlobalOptions, args};
 use crate::fleet::site::layout::is_valid_name;
-use crate::site::{NAME_RULE, SERVICE_SCHEMA, SITE_FILE, SITE_SCHEMA, list_schemas};
+use crate::site::{NAME_RULE, Release, SERVICE_SCHEMA, SITE_FILE, SITE_SCHEMA, list_schemas};
 
 /// The name of the example site.
 const DEFAULT_NAME: &str = "production";
@@ -108,7 +108,8 @@ fn list_files(name: &str) -> Vec<(&'static str, String)> {
     for (path, text) in EXAMPLE {
         let text = if path == SITE_FILE {
             format!(
-                "{SCHEMA_COMMENT}{SITE_SCHEMA}\n{}",
+                "{SCHEMA_COMMENT}{SITE_SCHEMA}\nchecks: {}\n{}",
+                Release::LATEST,
                 text.replacen(DEFAULT_NAME, name, 1)
             )
         } else if path.ends_with("/service.yaml") {

@@ -54,9 +54,20 @@ pub(super) fn check_hosts(input: &PlanInput<'_>, bound: &Assignments) -> Vec<Dia
     let mut errors = Vec::new();
 
     for name in list_missing(input) {
+        let remedy = if input.status.members.contains_key(&name) {
+            format!(
+                "a member opts in only if a group names it when it joins, so run \
+                 `etcdctl site user-data {name} | ssh root@{name} etcd-cloudinit --join -`, which lets whoever may apply \
+                 this site control the cluster. Otherwise wait if it is still starting"
+            )
+        } else {
+            format!(
+                "wait if it is still starting, correct its name, join it with etcdctl site user-data {name}"
+            )
+        };
         let message = format!(
-            "the host {name} has not joined the site {site}; wait if it is still starting, correct its name, \
-             upgrade it if it is older than 0.5.0, join it with etcdctl site user-data {name}, or pass --allow-missing {name}"
+            "the host {name} has not joined the site {site}; {remedy}, upgrade it if it is older than 0.5.0, \
+             or pass --allow-missing {name}"
         );
         errors.push(
             compiled

@@ -81,6 +81,7 @@ pub mod ctl;
 #[doc(hidden)]
 pub mod discovery;
 mod fleet;
+mod git;
 mod grpc;
 #[doc(hidden)]
 pub mod host;

@@ -5,11 +5,10 @@
 //! machine, such as a secret that the job has decrypted into the checkout.
 
 use std::cell::OnceCell;
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use super::tracked::list_tracked;
+use super::tracked::Tracked;
 use crate::api::Api;
 use crate::fleet::copies::{NameError, PATHS_MAX, check_name};
 use crate::fleet::history::APPLY_BYTES_MAX;
@@ -48,7 +47,7 @@ pub(crate) enum IncludeError {
 pub(crate) struct Includes<'d> {
     /// The canonical directory of the keys file.
     directory: Option<&'d Path>,
-    tracked: OnceCell<BTreeSet<PathBuf>>,
+    tracked: OnceCell<Tracked>,
 }
 
 impl<'d> Includes<'d> {
@@ -72,7 +71,7 @@ impl<'d> Includes<'d> {
         Ok(user_file::read_bytes(&path, APPLY_BYTES_MAX as u64)?)
     }
 
-    /// Returns whether `name` is a link that git tracks, to a file that git does not track.
+    /// Returns whether `name` is a link that git may track, to a file that git does not track.
     pub(crate) fn is_tracked_link_to_untracked(&self, name: &str) -> bool {
         let Some(directory) = self.directory else {
             return false;
@@ -82,10 +81,8 @@ impl<'d> Includes<'d> {
             return false;
         }
 
-        let tracked = self
-            .tracked
-            .get_or_init(|| list_tracked(directory).unwrap_or_default());
-        tracked.contains(&link)
+        let tracked = self.tracked.get_or_init(|| Tracked::list(directory));
+        tracked.may_contain(&link)
             && !link
                 .canonicalize()
                 .is_ok_and(|target| tracked.contains(&target))
@@ -143,9 +140,7 @@ impl<'d> Includes<'d> {
             if path.starts_with(directory) {
                 return true;
             }
-            let tracked = self
-                .tracked
-                .get_or_init(|| list_tracked(directory).unwrap_or_default());
+            let tracked = self.tracked.get_or_init(|| Tracked::list(directory));
             tracked.contains(directory) && tracked.contains(path)
         };
 

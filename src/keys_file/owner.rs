@@ -24,7 +24,7 @@ pub(super) fn name_owner(directory: &Path, path: &Path) -> String {
 }
 
 /// Returns the root of the git checkout that contains `directory`.
-pub(super) fn find_repository(directory: &Path) -> Option<&Path> {
+fn find_repository(directory: &Path) -> Option<&Path> {
     directory
         .ancestors()
         .find(|ancestor| ancestor.join(".git").exists())

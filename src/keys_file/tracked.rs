@@ -1,4 +1,5 @@
-//! Lists the files that git tracks, from its index. CI may not have `git` installed.
+//! Lists the files that git tracks. If git cannot say, it reads the index itself, because keys files must work in a CI
+//! job without git.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -7,7 +8,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Buf;
 
-use super::owner::{find_git_directory, find_repository};
+use super::owner::find_git_directory;
+use crate::git::Repository;
 use crate::util::user_file::{self, MIB};
 
 const INDEX_BYTES_MAX: u64 = 256 * MIB;
@@ -22,20 +24,52 @@ const ID_BYTES: [usize; 2] = [20, 32];
 const IS_EXTENDED: u16 = 0x4000;
 const NAME_LENGTH: u16 = 0x0fff;
 
-/// Returns the tracked files of the repository that contains `directory`, and their directories.
-pub(super) fn list_tracked(directory: &Path) -> Option<BTreeSet<PathBuf>> {
-    let root = find_repository(directory)?;
+/// The tracked files of a repository, and their directories.
+pub(super) struct Tracked {
+    paths: BTreeSet<PathBuf>,
+    /// Whether git has given the list. The index alone lacks the files of submodules, and can be split or damaged.
+    is_complete: bool,
+}
+
+impl Tracked {
+    /// Lists the paths of the repository that contains the canonical `directory`.
+    pub(super) fn list(directory: &Path) -> Self {
+        let Some(repository) = Repository::find(directory) else {
+            return Self {
+                paths: BTreeSet::new(),
+                is_complete: true,
+            };
+        };
+        let listed = repository.list_tracked();
+        let is_complete = listed.is_ok();
+        let files = listed.unwrap_or_else(|_| read_index(repository.root()).unwrap_or_default());
+
+        let mut paths = BTreeSet::new();
+        for file in &files {
+            let is_inside = |path: &&Path| path.starts_with(repository.root());
+            paths.extend(file.ancestors().take_while(is_inside).map(Path::to_owned));
+        }
+        Self { paths, is_complete }
+    }
+
+    pub(super) fn contains(&self, path: &Path) -> bool {
+        self.paths.contains(path)
+    }
+
+    /// Returns whether git tracks `path`, or that cannot be ruled out.
+    pub(super) fn may_contain(&self, path: &Path) -> bool {
+        !self.is_complete || self.contains(path)
+    }
+}
+
+/// Returns the absolute paths in the index of the repository at `root`.
+fn read_index(root: &Path) -> Option<Vec<PathBuf>> {
     let path = find_git_directory(root)?.join("index");
     let index = user_file::read_bytes(&path, INDEX_BYTES_MAX).ok()?;
     let names = ID_BYTES
         .iter()
         .find_map(|id_bytes| parse_index(&index, *id_bytes))?;
-
-    let mut paths = BTreeSet::new();
-    for name in &names {
-        paths.extend(name.ancestors().map(|path| root.join(path)));
-    }
-    Some(paths)
+    Some(names.iter().map(|name| root.join(name)).collect())
 }
 
 /// Returns the names in an index of version 2, 3 or 4.

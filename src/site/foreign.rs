@@ -32,7 +32,8 @@ pub(super) fn list_files(
     files
 }
 
-fn can_use(site: &Inventory, directory: &str, entry: &str) -> bool {
+/// Returns whether `site` names the service, the group or the host of an `entry` in one of the site's directories.
+pub(super) fn can_use(site: &Inventory, directory: &str, entry: &str) -> bool {
     if directory == "services" {
         return site.can_list_service(entry);
     }

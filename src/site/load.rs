@@ -1,5 +1,7 @@
 //! Reads a site's directory. It follows no link out of the repository, because CI plans untrusted pull requests.
 
+mod checkout;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::fs::PermissionsExt;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{ArgMatches, Command};
 
-use super::commit::Checkout;
+use super::commit::{Checkout, read_checked};
 use super::comparison::{Comparison, compare};
 use super::credentials::connect_options;
 use super::input::{LoadedSite, allow_missing_option, hosts_option, refuse_flags, secrets_option};
@@ -29,12 +29,13 @@ use crate::site::plan::Plan;
 /// The longest wait for hosts that are still joining.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 
-const SITE_FLAGS: [&str; 5] = [
+const SITE_FLAGS: [&str; 6] = [
     "secrets",
     "first",
     "accept-key",
     "allow-missing",
     "allow-older",
+    "allow-unrelated",
 ];
 
 struct SiteJob<'a> {
@@ -73,6 +74,10 @@ pub(crate) fn command() -> Command {
         args::switch(
             "allow-older",
             "Accept a commit that is an ancestor of the applied one.",
+        ),
+        args::switch(
+            "allow-unrelated",
+            "Take a service off all its hosts although this repository lacks the applied commit.",
         ),
     ];
     keys_apply::command()
@@ -119,12 +124,13 @@ impl<'a> SiteJob<'a> {
         global: &GlobalOptions,
         matches: &'a ArgMatches,
     ) -> Result<Self, Exit> {
-        let site = LoadedSite::read(site_file, matches)?;
+        let mut checkout = Checkout::read(site_file)?;
+        let site = read_checked(site_file, checkout.as_mut(), matches)?;
         Ok(Self {
             allowed_missing: site.read_hosts(matches, "allow-missing")?,
             accepted_keys: site.read_hosts(matches, "accept-key")?,
             site,
-            checkout: Checkout::find(site_file),
+            checkout,
             matches,
             limit: global.timeout,
             queue: QueueWait::new(matches.get_flag("now"), global.timeout),
@@ -208,10 +214,11 @@ impl<'a> SiteJob<'a> {
         if let Some(host) = args::text(self.matches, "first") {
             consent::check_first(comparison, host)?;
         }
-        if let Some(checkout) = &self.checkout
-            && !self.matches.get_flag("allow-older")
-        {
-            checkout.refuse_older(session, site).await?;
+        if let Some(checkout) = &self.checkout {
+            let compiled = &self.site.compiled;
+            checkout
+                .check_history(session, compiled, comparison, self.matches)
+                .await?;
         }
         if is_new && !self.matches.get_flag("yes") {
             consent::ask(site, comparison, session.output).await?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::{Arg, ArgMatches, Command, ValueHint, value_parser};
 use serde_json::{Map, Value};
 
+use super::commit::{Checkout, read_checked};
 use super::comparison::compare;
 use super::credentials::connect_options;
 use super::input::{LoadedSite, allow_missing_option, secrets_option};
@@ -49,7 +50,8 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
         .get_one::<PathBuf>("file")
         .cloned()
         .unwrap_or_default();
-    let site = LoadedSite::read(&require_site_at(&path)?, matches)?;
+    let site_file = require_site_at(&path)?;
+    let site = read_checked(&site_file, Checkout::read(&site_file)?.as_mut(), matches)?;
     let allowed_missing = site.read_hosts(matches, "allow-missing")?;
     let global = GlobalOptions {
         hides_values: true,

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
+use super::commit::{Checkout, read_checked};
 use super::input::{LoadedSite, refuse_flags, secrets_option};
 use super::locate::format_diagnostic;
 use super::print::warning_to_json;
@@ -39,7 +40,19 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             "render takes one site; pass its secrets with --secrets",
         ));
     }
-    render(global, &LoadedSite::read(&site_file, matches)?, matches)
+
+    // Continue without git, because no host gets these files. The loader then trusts no link to an untracked file.
+    let mut checkout = Checkout::read(&site_file).unwrap_or_else(|error| {
+        if global.output != Output::Json {
+            let cause = to_safe_line(error.to_string().as_bytes());
+            stderr::line(format_args!(
+                "etcdctl: warning: the checkout may be incomplete: {cause}"
+            ));
+        }
+        None
+    });
+    let site = read_checked(&site_file, checkout.as_mut(), matches)?;
+    render(global, &site, matches)
 }
 
 fn render(global: &GlobalOptions, site: &LoadedSite, matches: &ArgMatches) -> Result<(), Exit> {

@@ -169,6 +169,14 @@ checks! {
     IgnoredEnvironmentLine "ignored-environment-line" Error V0_5 Yes
         "systemd would ignore a line of an `EnvironmentFile`, such as one with `export`.";
 
+    // The checkout.
+    IncompleteCheckout "incomplete-checkout" Error V0_6 No
+        "The checkout lacks a file, a link or a submodule that the commit has and the site uses.";
+    IgnoredFile "ignored-file" Warning V0_6 Yes
+        "Git ignores a file that the site uses, so another checkout would lack it.";
+    MovedSubmodule "moved-submodule" Warning V0_6 Yes
+        "A submodule that the site uses is at another commit than the recorded one.";
+
     // The site and its cluster.
     PathConflict "path-conflict" Error V0_5 No
         "A host would get a path from two services, or below something other than a directory.";

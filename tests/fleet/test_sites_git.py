@@ -1,0 +1,279 @@
+"""What is applied is the commit, in every kind of checkout. Needs root."""
+
+import copy
+import os
+import shutil
+
+import pytest
+from fixture.processes import run
+from fixture.sites import MISTAKE, NOT_EMPTY, REFUSED, SiteFleet
+
+FILES = "services/web/files/srv"
+GROUPS = {"web": {"hosts": ["w1"], "services": ["web"]}}
+SETTINGS = ["user.name=a", "user.email=a@example.com", "protocol.file.allow=always"]
+
+
+def git(directory, *arguments):
+    options = [word for setting in SETTINGS for word in ("-c", setting)]
+    return run("git", "-C", directory, *options, *arguments).strip()
+
+
+def commit(directory):
+    git(directory, "add", "--all")
+    git(directory, "commit", "--allow-empty", "-m", "Edit")
+    return git(directory, "rev-parse", "HEAD")[:12]
+
+
+def at(site, path):
+    """Return the same user in another directory."""
+    moved = copy.copy(site)
+    moved.path = path
+    return moved
+
+
+def make_repository(path, files):
+    path.mkdir()
+    git(path, "init")
+    for name, text in files.items():
+        (path / name).write_text(text)
+    commit(path)
+    return path
+
+
+@pytest.fixture(scope="module")
+def origin(programs, shared_processes):
+    """A site in the subdirectory `ops` of a repository, with nested submodules and a link to another directory."""
+    fleet = SiteFleet(programs, shared_processes)
+    root, fleet.path = fleet.path, fleet.path / "ops"
+    fleet.start_site(["w1"])
+    fleet.write_groups(GROUPS)
+    fleet.write_service("web", {"/srv/conf.j2": "auth={{ auth }}\n", "/srv/plain": "plain\n"})
+    fleet.write("services/web/defaults.yml", "auth: false\n")
+    fleet.write("services/web/README.md", "About web.\n")
+    fleet.write("group_vars/web.yml", "auth: true\n")
+    fleet.write("docs/notes", "Notes.\n")
+    fleet.write("../shared/banner", "banner\n")
+    (fleet.path / FILES / "banner").symlink_to("../../../../../shared/banner")
+
+    fonts = make_repository(fleet.home / "fonts", {"font": "font\n"})
+    theme = make_repository(fleet.home / "theme", {"style": "old\n"})
+    git(theme, "submodule", "add", fonts)
+    commit(theme)
+    (theme / "style").write_text("new\n")
+    commit(theme)
+
+    git(root, "init")
+    git(root, "submodule", "add", theme, f"ops/{FILES}/theme")
+    git(root, "submodule", "add", fonts, "ops/docs/fonts")
+    git(root, "submodule", "update", "--init", "--recursive")
+    commit(root)
+    return fleet
+
+
+@pytest.fixture
+def site(origin, tmp_path):
+    """A complete clone, whose commit is the applied one."""
+    origin.write(f"{FILES}/plain", f"{tmp_path.name}\n")
+    commit(origin.path)
+    git(tmp_path, "clone", "--recurse-submodules", origin.path.parent, "clone")
+    origin.apply()
+    return at(origin, tmp_path / "clone/ops")
+
+
+def read_applied(site):
+    return site.read_json("history", "web")["changes"][0]["message"].removeprefix("Commit: ")
+
+
+def apply_edit(site, **options):
+    """Commit and apply an edit of one file, and return whether the history calls that commit dirty."""
+    site.write(f"{FILES}/plain", os.urandom(8).hex())
+    git(site.path, "commit", "-m", "Edit", f"{FILES}/plain")
+    site.ctl("apply", ".", **options)
+
+    applied = read_applied(site)
+    assert applied.removesuffix("+dirty") == git(site.path, "rev-parse", "HEAD")
+    return applied.endswith("+dirty")
+
+
+def refuse(site, *words, **options):
+    for verb in "plan", "apply":
+        printed = site.ctl(verb, ".", status=MISTAKE, **options)
+        assert all(word in printed for word in words), printed
+
+
+def test_a_sparse_checkout_needs_the_paths_that_the_site_uses(site):
+    root = site.path.parent
+    for arguments in [
+        ["--cone", "ops/services", "shared"],
+        ["--cone", "--sparse-index", "ops/services", "shared"],
+        ["--no-cone", "/*", "!web.yml"],
+    ]:
+        git(root, "sparse-checkout", "set", *arguments)
+        refuse(site, "group_vars/web.yml:1: error", "git sparse-checkout disable")
+
+    git(root, "sparse-checkout", "set", "--no-cone", "/ops/")
+    refuse(site, f"{FILES}/banner:1: error")
+
+    git(root, "sparse-checkout", "set", "--no-cone", "/*", "!notes", "!README.md")
+    site.ctl("plan", ".", "--strict")
+    assert not apply_edit(site)
+    assert site.hosts["w1"].read("/srv/conf") == "auth=True\n"
+
+
+def test_only_a_file_that_the_user_has_deleted_is_removed(site):
+    git(site.path, "update-index", "--skip-worktree", f"{FILES}/conf.j2")
+    (site.path / FILES / "conf.j2").unlink()
+    refuse(site, f"{FILES}/conf.j2:1: error")
+
+    git(site.path, "update-index", "--no-skip-worktree", f"{FILES}/conf.j2")
+    assert apply_edit(site)
+    assert site.hosts["w1"].read("/srv/conf") is None
+
+
+def test_a_submodule_that_the_site_uses_must_be_checked_out(site):
+    git(site.path, "submodule", "deinit", "docs/fonts")
+    site.ctl("plan", ".", "--strict")
+
+    git(site.path / FILES / "theme", "submodule", "deinit", "fonts")
+    refuse(site, f"{FILES}/theme/fonts:1: error", "git submodule update --init --recursive")
+    git(site.path, "submodule", "deinit", "--force", f"{FILES}/theme")
+    refuse(site, f"{FILES}/theme:1: error")
+    assert f"{FILES}/theme:1: error" in site.ctl("render", ".", status=MISTAKE)
+    assert site.hosts["w1"].read("/srv/theme/fonts/font") == "font\n"
+
+
+def test_a_submodule_at_another_commit_gets_a_warning(site):
+    git(site.path, "config", "diff.ignoreSubmodules", "all")
+    git(site.path / FILES / "theme", "checkout", "HEAD~")
+    assert f"{FILES}/theme:1: warning" in site.ctl("plan", ".", status=NOT_EMPTY)
+    assert apply_edit(site)
+
+
+def test_an_ignored_file_that_is_deployed_gets_a_warning(site, tmp_path):
+    (tmp_path / "excludes").write_text("*.env\n*.swp\n")
+    git(site.path, "config", "core.excludesFile", tmp_path / "excludes")
+    site.write("decrypted.env", "A=1\n")
+    leftover = site.write(f"{FILES}/.plain.swp", "")
+    assert not apply_edit(site)
+    leftover.unlink()
+
+    site.write(f"{FILES}/db.env", "A=1\n")
+    assert f"{FILES}/db.env:1: warning" in site.ctl("plan", ".", status=NOT_EMPTY)
+    assert "git ignores this file" in site.ctl("apply", ".", "--strict")
+    assert read_applied(site).endswith("+dirty")
+
+    site.write("site.yaml", {"name": "production", "checks": "0.6.0", "members": site.members, "groups": GROUPS})
+    assert "[ignored-file]" in site.ctl("plan", ".", "--strict", status=REFUSED)
+
+
+def test_an_edit_that_git_status_would_hide_makes_the_commit_dirty(site):
+    site.write("../unrelated", "")
+    git(site.path, "update-index", "--assume-unchanged", "group_vars/web.yml")
+    assert not apply_edit(site)
+
+    for name, text in {"group_vars/web.yml": "auth: 1\n", "../shared/banner": "edited\n"}.items():
+        original = (site.path / name).read_text()
+        site.write(name, text)
+        assert apply_edit(site), name
+        site.write(name, original)
+
+
+def test_a_link_that_git_has_written_as_a_file_is_refused(site):
+    git(site.path, "config", "core.symlinks", "false")
+    (site.path / FILES / "banner").unlink()
+    git(site.path, "checkout", ".")
+    refuse(site, f"{FILES}/banner:1: error", "core.symlinks")
+
+
+def test_no_committed_link_reaches_a_decrypted_file(site):
+    git(site.path, "update-index", "--split-index")
+    site.ctl("plan", ".", "--strict")
+
+    decrypted = site.write("decrypted", "hunter2\n")
+    for directory in site.path / FILES, site.path / FILES / "theme":
+        (directory / "leak").symlink_to(decrypted)
+        git(directory, "add", "leak")
+        git(directory, "update-index", "--split-index")
+        for wrapper in [], ["env", "PATH="]:
+            assert "leak:1: error" in site.ctl("render", ".", status=MISTAKE, wrapper=wrapper)
+        assert "hunter2" not in site.ctl("plan", ".", status=MISTAKE)
+        git(directory, "rm", "--force", "leak")
+
+
+def test_a_failure_of_git_stops_only_plan_and_apply(site):
+    root = site.path.parent
+    refuse(site, "install git", wrapper=["env", "PATH="])
+    for command in ["status", "."], ["history"], ["render", "."]:
+        site.ctl(*command, wrapper=["env", "PATH="])
+
+    os.chown(root, 1001, 1001)
+    refuse(site, "safe.directory")
+    os.chown(root, 0, 0)
+
+    (root / ".git/index").write_text("damaged")
+    refuse(site, "fresh clone")
+    site.ctl("history")
+    (root / ".git/index").unlink()
+    refuse(site, "git reset")
+
+
+def test_a_linked_worktree_and_the_variables_of_a_git_hook_give_the_right_commit(site, origin, tmp_path):
+    git(site.path, "worktree", "add", tmp_path / "linked")
+    linked = at(site, tmp_path / "linked/ops")
+    git(linked.path, "submodule", "update", "--init", "--recursive")
+
+    for directory in ".git", git(linked.path, "rev-parse", "--absolute-git-dir"), origin.path.parent / ".git":
+        assert not apply_edit(linked, wrapper=["env", f"GIT_DIR={directory}", "GIT_INDEX_FILE=.git/index"])
+
+
+def test_a_working_tree_without_a_git_directory_is_found_by_its_variables(site, tmp_path):
+    git(site.path, "rm", f"{FILES}/theme", "docs/fonts")
+    applied = commit(site.path)
+    (site.path.parent / ".git").rename(tmp_path / "bare")
+
+    site.ctl("apply", ".", wrapper=["env", f"GIT_DIR={tmp_path}/bare", "GIT_WORK_TREE=.."])
+    assert read_applied(site) == git(tmp_path / "bare", "--git-dir=.", "rev-parse", applied)
+
+
+def test_a_site_that_is_a_submodule_has_its_own_commit(site, tmp_path):
+    outer = make_repository(tmp_path / "outer", {})
+    git(outer, "submodule", "add", site.path.parent, "fleet")
+    git(outer, "submodule", "update", "--init", "--recursive")
+    assert not apply_edit(at(site, outer / "fleet/ops"))
+
+
+def test_another_repository_retires_a_service_only_with_its_flag(site, tmp_path):
+    other = at(site, tmp_path / "other")
+    other.write_groups({"web": {"hosts": ["w1"]}})
+    git(other.path, "init")
+    assert "--allow-unrelated" in other.ctl("apply", ".", status=REFUSED)
+
+    commit(other.path)
+    assert "takes web off" in other.ctl("apply", ".", "--yes", "--allow-older", status=REFUSED)
+    assert site.hosts["w1"].read("/srv/conf") == "auth=True\n"
+
+    other.ctl("apply", ".", "--allow-unrelated")
+    assert site.hosts["w1"].read("/srv/conf") is None
+
+
+def test_a_shallow_clone_stays_usable(site, tmp_path):
+    def clone(name):
+        git(tmp_path, "clone", "--depth=1", "--recurse-submodules", f"file://{site.path.parent}", name)
+        return at(site, tmp_path / name / "ops")
+
+    commit(site.path)
+    site.write(f"{FILES}/plain", "shallow\n")
+    commit(site.path)
+    assert "lacks the applied commit" in clone("first").ctl("apply", ".", "--strict")
+
+    # The parent of a clone's only commit is known, but its grandparent is not.
+    site.write_groups({"web": {"hosts": ["w1"]}})
+    shutil.rmtree(site.path / "services")
+    shutil.rmtree(site.path / "group_vars")
+    commit(site.path)
+    child = clone("child")
+    commit(site.path)
+    assert "--unshallow" in clone("grandchild").ctl("apply", ".", status=REFUSED)
+
+    child.ctl("apply", ".")
+    assert site.hosts["w1"].read("/srv/plain") is None

@@ -8,13 +8,8 @@ use super::spelling::count_mentions;
 use super::variables::is_defined;
 use crate::template::site::{SiteVars, Uses, is_reserved};
 
-/// The variables that Ansible sets in a loop, unless `loop_var` gives `item` another name.
-const LOOP_VARIABLES: [&str; 4] = [
-    "item",
-    "ansible_loop",
-    "ansible_loop_var",
-    "ansible_index_var",
-];
+/// The variable that Ansible sets in a loop, unless `loop_var` gives it another name.
+const ITEM: &str = "item";
 
 /// The names that the template engine provides.
 const PROVIDED: [&str; 7] = [
@@ -42,22 +37,25 @@ pub(super) fn check(
     }
 
     let tags = list_tags(text);
-    for name in &uses.reads {
+    for name in &uses.words {
         let is_built_in = is_reserved(name) || PROVIDED.contains(&name.as_str());
         if is_built_in || is_defined(vars, name) || vars.secrets.contains(name) {
             continue;
         }
 
-        let mut mentions = tags.iter().filter(|(_, tag)| count_mentions(tag, name) > 0);
-        let line = if LOOP_VARIABLES.contains(&name.as_str()) {
-            mentions.next().map(|(line, _)| *line)
-        } else if let Some((line, _)) = mentions.find(|(_, tag)| is_index(tag, name))
-            && !text.contains(&format!("{name} is defined"))
-        {
-            Some(*line)
+        // `reads` lacks a name that the template assigns anywhere, and has those that only its variables read.
+        let is_never_assigned = uses.reads.contains(name);
+        let line = if name == ITEM {
+            find_free_item(&tags)
+        } else if is_never_assigned && !text.contains(&format!("{name} is defined")) {
+            let found = tags.iter().find(|(_, tag)| is_index(tag, name));
+            found.map(|(line, _)| *line)
         } else {
-            continue;
+            None
         };
+        if line.is_none() && !(name == ITEM && is_never_assigned) {
+            continue;
+        }
 
         let message = format!(
             "{name} is undefined, because a site has no task whose loop would set it, and `default` would hide that; \
@@ -65,6 +63,50 @@ pub(super) fn check(
         );
         findings.report(Check::LoopVariable, file, locate(line), message);
     }
+}
+
+/// Returns the first line that reads `item` outside the template's own loops over that name.
+fn find_free_item(tags: &[(usize, &str)]) -> Option<usize> {
+    // Whether each open loop assigns `item`.
+    let mut loops = Vec::new();
+
+    for (line, tag) in tags {
+        let statement = tag.strip_prefix('%').unwrap_or_default();
+        let mut words = statement.trim_start_matches(['-', '+']).split_whitespace();
+        let is_in_loop = loops.contains(&true);
+        let mut expression = *tag;
+
+        match words.next().map(|word| word.trim_end_matches(['-', '+'])) {
+            Some("for") => {
+                let (names, rest) = statement.split_once(" in ")?;
+                loops.push(reads_item(names));
+                expression = rest.split(" if ").next()?;
+            }
+            Some("endfor") => {
+                loops.pop();
+            }
+            Some("if" | "elif") | None => {}
+            // Give up at literal text, and at any other statement that may assign the name.
+            Some("raw") => return None,
+            Some("set") if !reads_item(statement.split('=').next()?) => {}
+            Some(_) if count_mentions(statement, ITEM) > 0 => return None,
+            Some(_) => {}
+        }
+
+        if !is_in_loop && reads_item(expression) {
+            return Some(*line);
+        }
+    }
+    None
+}
+
+/// Returns whether an expression has `item` other than as an attribute, as a keyword argument or in a string.
+fn reads_item(expression: &str) -> bool {
+    let mut code = expression.split(['\'', '"']).step_by(2);
+    code.any(|part| {
+        let names = part.replace(".item", ".").replace("item=", "=");
+        count_mentions(&names, ITEM) > 0
+    })
 }
 
 /// Returns whether a tag looks something up by `name`, as in `ports[name]` or `ports.get(name)`.
@@ -93,9 +135,16 @@ fn list_tags(text: &str) -> Vec<(usize, &str)> {
         let closing = match rest.chars().next() {
             Some('{') => "}}",
             Some('%') => "%}",
+            Some('#') => "#}",
             Some(_) | None => continue,
         };
-        tags.push((line, rest.split(closing).next().unwrap_or_default()));
+        let tag = rest.split(closing).next().unwrap_or_default();
+        if closing != "#}" {
+            tags.push((line, tag));
+        }
+
+        line += tag.matches('\n').count();
+        rest = &rest[tag.len()..];
     }
     tags
 }

@@ -321,6 +321,31 @@ fn a_variable_of_a_tasks_loop_gets_a_warning() {
         ("{% if item is defined %}a{% endif %}", Some(1)),
         ("{{ item.port | d(80) }}", Some(1)),
         ("{{ label }}", Some(1)),
+        (
+            "{% for item in item.hosts | default([]) %}{{ item }}{% endfor %}",
+            Some(1),
+        ),
+        (
+            "{% for item in ports %}{{ item }}{% endfor-%}\n{{ ports[item] | default(1) }}",
+            Some(2),
+        ),
+        (
+            "{# {{ item }}\n#}{% set port = item.port | default(1) %}",
+            Some(2),
+        ),
+        (
+            "{% for item in ports if item %}{% for a in ports %}{% endfor %}{{ item }}{% endfor %}",
+            None,
+        ),
+        ("{% set item = 1 %}{{ item }}", None),
+        (
+            "{% macro show(a=1, item=2) %}{{ item }}{% endmacro %}{{ show(item=1) }}",
+            None,
+        ),
+        (
+            "{% for item in ports %}{% endfor %}{{ 'an item' }}{{ ports.item | default(1) }}",
+            None,
+        ),
         ("\n\n{{ ports[vhost] | default(80) }}", Some(3)),
         (
             "{% for item in ports %}{{ ports[item] }}{{ [1][loop.index0] }}{% endfor %}",

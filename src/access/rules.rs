@@ -41,6 +41,12 @@ pub struct User {
 }
 
 impl Rules {
+    /// Returns whether access control is on, and a client without a user may write no key.
+    pub(crate) fn refuses_guest_writes(&self) -> bool {
+        let guest = self.roles.get(GUEST);
+        self.enabled && guest.is_none_or(|guest| guest.write.is_empty())
+    }
+
     /// Whether `caller` may do what has this `need`; `key` is the key for needs that concern one.
     ///
     /// While access control is disabled, everyone may read and write keys, and only root may do more.

@@ -1,7 +1,9 @@
 //! The host addresses that a cloud-config can use as variables: `$private_ipv4`, `$public_ipv4`,
 //! `$private_ipv6` and `$public_ipv6`.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
+
+use crate::net::exposure::is_shared;
 
 /// The scope (private or public) and IP family of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -152,12 +154,6 @@ pub(super) fn kind(address: IpAddr) -> Option<Kind> {
         IpAddr::V6(v6) if v6.is_unique_local() => Some(Kind::PrivateIpv6),
         IpAddr::V6(_) => Some(Kind::PublicIpv6),
     }
-}
-
-/// Returns whether an address is in 100.64.0.0/10, the shared address space of carrier-grade NAT (RFC 6598).
-pub(super) fn is_shared(address: Ipv4Addr) -> bool {
-    let [first, second, ..] = address.octets();
-    first == 100 && second & 0xc0 == 64
 }
 
 #[cfg(test)]

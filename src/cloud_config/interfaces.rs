@@ -7,7 +7,8 @@ use std::path::Path;
 
 use nix::ifaddrs::getifaddrs;
 
-use super::addresses::{Kind, is_shared, kind};
+use super::addresses::{Kind, kind};
+use crate::net::exposure::is_shared;
 
 /// The name prefixes of network cards, bonds and VLANs. An interface with one of these prefixes
 /// counts as physical even if sysfs shows no device for it, as in a container.

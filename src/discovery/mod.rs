@@ -21,12 +21,13 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tracing::info;
+use tracing::{info, warn};
 
-use crate::config::DiscoveryConfig;
+use crate::config::{DiscoveryConfig, PortAddress};
 use crate::host::Failure;
 use crate::http::{AllowedHosts, ConnectionPolicy, Cors, Endpoint, Limits, PeerNames, Protocols};
 use crate::limits;
+use crate::net::exposure::{PortKind, is_public, list_exposed};
 use crate::net::tls::{Acceptor, Connector};
 use crate::server::Port;
 use backend::Backend;
@@ -87,6 +88,7 @@ impl Service {
         let base_url = config.base_url.unwrap_or(url);
         let handler = handlers::handler(base_url.clone(), backend.handle(), config.token_limits);
         port.show(Endpoint::Service(Arc::new(policy), handler))?;
+        warn_if_public(&config.port);
         info!("serving, new tokens at {base_url}/new");
         Ok(Self {
             port,
@@ -132,5 +134,19 @@ impl Service {
         let stopped = self.backend.close().await;
         info!("stopped");
         stopped
+    }
+}
+
+/// Warns if a service with a private address also listens on a public one. Any other service may be public on purpose.
+fn warn_if_public(port: &PortAddress) {
+    let advertised = port.advertised.host.parse::<std::net::IpAddr>();
+    if advertised.ok().is_none_or(is_public) {
+        return;
+    }
+
+    for address in list_exposed(PortKind::Client, false) {
+        warn!(
+            "the port is open to anyone at a public address ({address}): set -bind-addr to private addresses"
+        );
     }
 }

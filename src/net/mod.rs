@@ -9,6 +9,7 @@ mod certificate;
 mod connect;
 mod dated;
 pub(crate) mod explain;
+pub(crate) mod exposure;
 mod generated;
 mod go_chain;
 mod guarded;

@@ -14,6 +14,7 @@ mod damage;
 mod disk_watch;
 mod dry_run;
 mod embedded;
+mod exposure;
 mod forwarding;
 mod inbox;
 mod managed;
@@ -53,6 +54,7 @@ use crate::net::RuntimeThread;
 use crate::store::HistoryLimits;
 use crate::transport::timeouts;
 pub(crate) use embedded::Embedded;
+use exposure::warn_of_public_ports;
 use member::{Member, MemberEvent};
 use port_setup::{connection_policy, log_addresses, reserve_ports, warn_if_closed};
 pub(crate) use ports::Port;
@@ -386,6 +388,7 @@ impl Server {
 
         if let Role::Member(member) = &mut self.role {
             member.announce_urls(self.v3_url.clone(), self.config.etcd3.client_urls.clone());
+            warn_of_public_ports(&self.config, Some(&member.handle().applied().store));
             let condition = Condition::Member(member.handle());
             self.condition.send_replace(condition);
         }
@@ -470,6 +473,7 @@ impl Server {
             stop,
         );
         self.show_standby(&standby)?;
+        warn_of_public_ports(&self.config, None);
 
         let reporter = self.reporter.clone();
         let tls = self.tls.access.pages.clone();

@@ -12,6 +12,7 @@ use crate::config::MemberConfig;
 use crate::host::{Failure, memory_limit};
 use crate::http::{Endpoint, Protocols, ServerMetrics};
 use crate::limits;
+use crate::net::exposure::PortKind;
 
 /// Opens the monitoring port, if one is configured.
 ///
@@ -41,7 +42,9 @@ pub(super) async fn open_port(
         .collect();
 
     let port = Port::reserve(None, listen, "-metrics-addr", runtime, protocols, budget).await?;
-    let mut port = port.without_tls_at(listen, &plain);
+    let mut port = port
+        .with_kind(PortKind::Metrics)
+        .without_tls_at(listen, &plain);
     port.show(endpoint)?;
 
     for address in listen.addresses() {

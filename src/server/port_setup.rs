@@ -16,6 +16,7 @@ use crate::http::{
 };
 use crate::limits;
 use crate::net::RuntimeThread;
+use crate::net::exposure::PortKind;
 
 pub(super) fn log_addresses(config: &MemberConfig, (client, peer): &(String, String)) {
     info!("etcd 0.4.6 (oxetcd {})", env!("CARGO_PKG_VERSION"));
@@ -101,7 +102,8 @@ pub(super) async fn reserve_ports(
 
     Ok((
         client.for_clients(config),
-        peer.without_tls_at(listen, &config.etcd3.plain_peers),
+        peer.with_kind(PortKind::Peer)
+            .without_tls_at(listen, &config.etcd3.plain_peers),
     ))
 }
 

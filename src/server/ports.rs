@@ -19,6 +19,7 @@ use crate::config::{Listen, MemberConfig, PortAddress};
 use crate::host::Failure;
 use crate::http::{self, Endpoint, ListenerOptions, Protocols};
 use crate::limits::Budget;
+use crate::net::exposure::{self, Listener, PortKind};
 
 /// The length of a port's accept queue.
 const BACKLOG: u32 = 1024;
@@ -26,6 +27,7 @@ const BACKLOG: u32 = 1024;
 /// A set of listening sockets that serve the same endpoint.
 pub(crate) struct Port {
     flag: &'static str,
+    kind: PortKind,
     runtime: Handle,
     protocols: Protocols,
     /// The listener for `-unix-socket`, which serves the same API as the TCP listeners. `show`
@@ -135,6 +137,7 @@ impl Port {
 
         Ok(Self {
             flag,
+            kind: PortKind::Client,
             runtime,
             protocols,
             socket: None,
@@ -145,6 +148,11 @@ impl Port {
             budget,
             state,
         })
+    }
+
+    /// Declares that this is not a client port.
+    pub(super) fn with_kind(self, kind: PortKind) -> Self {
+        Self { kind, ..self }
     }
 
     /// Disables TLS on each address of `listen` that is also in `plain`.
@@ -342,6 +350,7 @@ impl Port {
         };
         let listeners = listeners.into_iter().map(|listener| {
             let options = self.options_at(listener.local_addr());
+            self.record_if_open(&listener, &options);
             (listener, options)
         });
         let listeners = listeners.collect();
@@ -364,6 +373,21 @@ impl Port {
         });
         self.state = State::Open(endpoint_sender, serving);
         Ok(())
+    }
+
+    /// Records a listener that asks for no certificate, so that its public addresses can be reported.
+    fn record_if_open(&self, listener: &TcpListener, options: &ListenerOptions) {
+        let tls = self.protocols.tls.as_ref().filter(|_| !options.is_plain);
+        let needs_certificate =
+            tls.is_some_and(|tls| tls.managed.is_some() || !tls.is_trusted(&[]));
+
+        if !needs_certificate && let Ok(bound) = listener.local_addr() {
+            exposure::record(Listener {
+                kind: self.kind,
+                bound,
+                is_v6_only: SockRef::from(listener).only_v6().unwrap_or(false),
+            });
+        }
     }
 
     /// Stops accepting connections, and waits for the open ones to end.

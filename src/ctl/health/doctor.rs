@@ -9,7 +9,7 @@ use super::diagnosis::diagnose;
 use super::finding::{Finding, Level, finding};
 use super::rollouts::{HaltDetails, RolloutSurvey};
 use super::survey::{SPLIT_ADVICE, Survey, confirm_quorum};
-use super::{cas, expiry, fleet, host};
+use super::{cas, expiry, exposure, fleet, host};
 use crate::ctl::hook::STATE_DIRECTORY;
 use crate::ctl::members;
 use crate::ctl::session::Session;
@@ -84,7 +84,8 @@ pub(super) async fn examine(
     } else {
         RolloutSurvey::default()
     };
-    let (managed, halts, hosts) = tokio::join!(
+    let (exposed, managed, halts, hosts) = tokio::join!(
+        exposure::diagnose(session, survey),
         cas::diagnose(session, survey),
         rollouts.diagnose(session, details),
         fleet::diagnose(session, survey, &rollouts)
@@ -95,6 +96,7 @@ pub(super) async fn examine(
     conflicts
         .map(|text| finding(Level::Problem, "cluster id", text, SPLIT_ADVICE))
         .chain(diagnose(&survey.members, own, has_quorum))
+        .chain(exposed)
         .chain(managed)
         .chain(halts)
         .chain(hosts)

@@ -6,6 +6,7 @@ pub(super) mod debug;
 pub(super) mod diagnosis;
 pub(super) mod doctor;
 mod expiry;
+mod exposure;
 mod finding;
 mod fleet;
 pub(super) mod hook_prefixes;

@@ -18,7 +18,7 @@ use crate::membership::status::MemberStatus;
 use crate::net::explain::Expired;
 
 /// The timeout for the response of one member.
-const TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The advice for hosts that belong to different clusters.
 pub(super) const SPLIT_ADVICE: &str = "decide which cluster to keep, export what you need from the other, and let its hosts join with empty data directories";

@@ -5,7 +5,6 @@ use std::time::Duration;
 use hyper::HeaderMap;
 use hyper::header::ACCEPT;
 
-use crate::access::GUEST;
 use crate::cluster::ClusterVersion;
 use crate::consensus::{AppliedState, Metrics, Role};
 use crate::fleet::report::Level;
@@ -14,6 +13,7 @@ use crate::http::reply::{self, Reply};
 use crate::http::v2::alarms;
 use crate::http::{ApiState, ServerMetrics};
 use crate::metrics::{Format, Sample, WAL_WRITES, rare};
+use crate::net::exposure::{PortKind, list_exposed};
 use crate::transport::stats::Reading;
 
 /// Returns the metrics of a member.
@@ -24,6 +24,7 @@ pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
         sample_raft(&mut sample, api, &view);
         sample_store(&mut sample, &view);
         sample_v3(&mut sample, &view);
+        sample_exposure(&mut sample, view.store.access().refuses_guest_writes());
         sample_driver(&mut sample, &view.metrics, view.origin.elapsed());
     }
     let driver = api.service.applied().metrics.clone();
@@ -51,7 +52,15 @@ pub(crate) async fn member(api: &ApiState, request: &HeaderMap) -> Reply {
 pub(crate) async fn server(metrics: &ServerMetrics, request: &HeaderMap) -> Reply {
     let mut sample = Sample::default();
     metrics.sample(&mut sample).await;
+    sample_exposure(&mut sample, false);
     encode(sample, request)
+}
+
+fn sample_exposure(sample: &mut Sample, needs_user: bool) {
+    for kind in PortKind::ALL {
+        let count = list_exposed(kind, needs_user).len();
+        sample.set_for("oxetcd_exposed_addresses", [kind.name()], count as u64);
+    }
 }
 
 fn encode(sample: Sample, request: &HeaderMap) -> Reply {
@@ -146,13 +155,9 @@ fn sample_v3(sample: &mut Sample, view: &AppliedState) {
         sample.set(name, u64::try_from(revision).unwrap_or(0));
     }
     let rules = store.access();
-    let may_write = rules
-        .roles
-        .get(GUEST)
-        .is_some_and(|guest| !guest.write.is_empty());
     sample.set(
         "oxetcd_guest_may_write",
-        (rules.enabled && may_write).into(),
+        (rules.enabled && !rules.refuses_guest_writes()).into(),
     );
 }
 

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::{info, warn};
 
+use super::exposure::warn_of_public_ports;
 use super::port_setup::connection_policy;
 use super::reporting::{self, WorkerReports};
 use super::{Port, Tls, monitoring, unix_socket};
@@ -124,6 +125,7 @@ impl Proxy {
             Endpoint::of_proxy(&api, &http::Port::Monitoring),
         )
         .await?;
+        warn_of_public_ports(&config, None);
 
         let mut tasks = JoinSet::from_iter([tracker.run()]);
         tasks.spawn(reports.run(api.upstream.clone()));

@@ -30,6 +30,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 /// A connection that lasted this long resets the pause.
 const STEADY_AFTER: Duration = Duration::from_secs(1);
 
+/// The time that a peer has to accept its first connection before a failure is a warning. Members start at different
+/// times, and a new member is added before it accepts links.
+const FIRST_CONNECTION_GRACE: Duration = Duration::from_secs(10);
+
 /// The timeout for writing a batch; after it the connection is closed.
 const WRITE_MAX: Duration = Duration::from_secs(5);
 
@@ -56,6 +60,8 @@ pub(in crate::transport) struct Peer {
     inbox: Inbox,
     stats: Arc<Stats>,
     last_warning: RepeatFilter,
+    /// The end of [`FIRST_CONNECTION_GRACE`]; none once it has passed, or the peer has accepted a connection.
+    grace_until: Option<Instant>,
 }
 
 /// The reason why a connection, or an attempt to open one, ended.
@@ -96,6 +102,7 @@ impl Peer {
             inbox,
             stats,
             last_warning: RepeatFilter::default(),
+            grace_until: Some(Instant::now() + FIRST_CONNECTION_GRACE),
         }
     }
 
@@ -143,6 +150,7 @@ impl Peer {
         let expected = Some((self.id, target.key));
         match dial(&self.local, expected, &target.address, Purpose::Messages).await {
             Ok(link) => {
+                self.end_grace();
                 let mut stream = link.stream;
                 stream.set_write_max(scaled(WRITE_MAX));
                 let ids = [self.local.id, self.id].map(|id| format!("{:x}", id.get()));
@@ -164,15 +172,33 @@ impl Peer {
         let counted = dropped.filter(stats::is_counted).count();
         self.stats.failed(self.id, counted as u64);
         (self.inbox)(Report::Unreachable(self.id));
+
+        if self.grace_until.is_some_and(|end| Instant::now() >= end) {
+            self.end_grace();
+        }
+
         let target = self.target.borrow();
         let line = format!("{} {} {reason}", target.name, target.address);
-        if self.last_warning.is_new(&line) {
+        if !self.last_warning.is_new(&line) {
+            return;
+        }
+
+        if self.grace_until.is_some() {
+            info!(peer = %target.name, address = %target.address, %reason, "waiting for a peer");
+        } else {
             warn!(
                 peer = %target.name,
                 address = %target.address,
                 error = %reason,
                 "peer connection lost"
             );
+        }
+    }
+
+    /// Makes the next failure a warning, even if its reason has been logged during the grace period.
+    fn end_grace(&mut self) {
+        if self.grace_until.take().is_some() {
+            self.last_warning.clear();
         }
     }
 

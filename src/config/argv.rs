@@ -5,6 +5,8 @@
 
 use std::ffi::OsString;
 
+use clap::builder::StyledStr;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, Command};
 
 /// A switch with a value that is neither true nor false.
@@ -75,6 +77,42 @@ pub fn normalize(
     }
     words.extend(arguments);
     Ok(words)
+}
+
+/// Corrects clap's tip for passing an unknown flag as a value. clap quotes the normalized word, or only a part of it,
+/// and following that tip would pass another value than the one in the `typed` arguments.
+pub(crate) fn correct_tip(mut error: clap::Error, typed: &[OsString]) -> clap::Error {
+    let (
+        ErrorKind::UnknownArgument,
+        Some(ContextValue::String(reported)),
+        Some(ContextValue::StyledStrs(tips)),
+    ) = (
+        error.kind(),
+        error.get(ContextKind::InvalidArg).cloned(),
+        error.get(ContextKind::Suggested).cloned(),
+    )
+    else {
+        return error;
+    };
+
+    // This finds no word with a `=`, whose value may be a password.
+    let mut words = typed.iter().filter_map(|word| word.to_str());
+    let word = words.find(|word| *word == reported || reported.strip_prefix('-') == Some(*word));
+    let corrected = match word {
+        Some(word) => format!("to pass '{word}' as a value, use '-- {word}'"),
+        None => String::from("to pass a value that begins with a dash, put '--' before it"),
+    };
+
+    let correct = |tip: StyledStr| {
+        if tip.to_string().contains("as a value") {
+            StyledStr::from(&corrected)
+        } else {
+            tip
+        }
+    };
+    let tips = tips.into_iter().map(correct).collect();
+    error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tips));
+    error
 }
 
 /// Returns the flag with this long name, short name or alias.
@@ -232,6 +270,25 @@ mod tests {
         }
         let error = read("etcdctl set -quiet=maybe k").expect_err("not a boolean");
         assert!(error.to_string().starts_with("--quiet: \"maybe\""));
+    }
+
+    #[test]
+    fn the_tip_for_a_value_with_a_dash_passes_what_was_typed() {
+        for (value, wanted) in [
+            ("-15", "use '-- -15'"),
+            ("-5", "use '-- -5'"),
+            ("-1.5e3", "use '-- -1.5e3'"),
+            ("-Xmx2g", "use '-- -Xmx2g'"),
+            ("--15", "use '-- --15'"),
+            ("-Dkey=value", "put '--' before it"),
+            ("--key=value", "put '--' before it"),
+        ] {
+            let typed = ["etcdctl", "set", "k", value].map(OsString::from);
+            let words = normalize(&command(), typed.clone()).expect(value);
+            let error = command().try_get_matches_from(words).expect_err(value);
+            let text = correct_tip(error, &typed).to_string();
+            assert!(text.contains(wanted), "{text}");
+        }
     }
 
     #[test]

@@ -325,7 +325,7 @@ impl Parser {
         let words = words.map_err(|error| Exit::usage(error.to_string()))?;
         let error = match command.try_get_matches_from_mut(&words) {
             Ok(matches) => return Ok((matches, false)),
-            Err(error) => explain_missing(error, &command, &words),
+            Err(error) => explain_missing(argv::correct_tip(error, arguments), &command, &words),
         };
 
         let (name, _) = command_path(&words);

@@ -64,7 +64,7 @@ pub(in crate::ctl) fn run(arguments: &[OsString]) -> Result<(), Exit> {
     let words = words.map_err(|error| Exit::usage(error.to_string()))?;
     let error = match command.try_get_matches_from_mut(words) {
         Ok(matches) => return dispatch(&matches).map_err(Failure::into_etcd),
-        Err(error) => error,
+        Err(error) => argv::correct_tip(error, arguments),
     };
     let text = error.render().to_string();
     if error.kind() == ErrorKind::MissingSubcommand && arguments.iter().all(|word| word != "--") {

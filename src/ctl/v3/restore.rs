@@ -21,6 +21,7 @@ use crate::ctl::client_config::{parse_endpoint, split};
 use crate::ctl::{Exit, args};
 use crate::host::{stderr, systemd};
 use crate::upstream::etcd3;
+use crate::wal::LOST_AND_FOUND;
 
 /// The defaults of `--name` and `--initial-advertise-peer-urls`, which also make up that of `--initial-cluster`.
 const DEFAULT_NAME: &str = "default";
@@ -46,7 +47,8 @@ pub(super) fn restore(file: &Path, matches: &ArgMatches) -> Result<(), Exit> {
         name
     };
     let data_dir = given.unwrap_or_else(|| format!("{name}.etcd").into());
-    if fs::read_dir(&data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
+    let mut entries = fs::read_dir(&data_dir).into_iter().flatten().flatten();
+    if entries.any(|entry| entry.file_name() != LOST_AND_FOUND) {
         let shown = data_dir.display();
         return Err(Exit::usage(format!(
             "data-dir \"{shown}\" not empty: move all of it away, not only its folder member, or choose another"

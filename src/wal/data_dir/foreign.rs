@@ -16,7 +16,7 @@ use crate::wal::log::segment;
 use crate::wal::snapshot;
 
 /// The content of a new file system.
-const HARMLESS: &str = "lost+found";
+pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
 /// The file by which the operator permits a member beside the data of another etcd.
 const IGNORE_ETCD: &str = "ignore-etcd";
@@ -70,7 +70,7 @@ pub(crate) fn check(path: &Path, names: &[String]) -> Result<(), StorageError> {
         snapshot::FOLDER,
         super::MIGRATION_FOLDER,
         super::ORIGINAL_FOLDER,
-        HARMLESS,
+        LOST_AND_FOUND,
         IGNORE_ETCD,
         super::ETCD3_MARKER,
         super::RESTORED_MARKER,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgAction, ArgMatches, Command, ValueHint, value_parser};
 use clap_mangen::Man;
-use clap_mangen::roff::{Roff, bold, roman};
+use clap_mangen::roff::{Roff, bold, italic, roman};
 
 use super::man_files;
 use crate::cloud_config;
@@ -107,7 +107,15 @@ fn format_page(command: &Command) -> io::Result<Vec<u8>> {
 
     // Do not justify the synopsis, because a group of alternatives can fill a whole line that has no space to stretch.
     page.extend(b".na\n");
-    man.render_synopsis_section(&mut page)?;
+    if matches!(name, "etcd" | "etcd-discovery") {
+        // The generated synopsis would list every flag of the table, without its value.
+        let mut synopsis = Roff::new();
+        synopsis.control("SH", ["SYNOPSIS"]);
+        synopsis.text([bold(name), roman(" ["), italic("OPTIONS"), roman("]")]);
+        page.extend(synopsis.to_roff().into_bytes());
+    } else {
+        man.render_synopsis_section(&mut page)?;
+    }
     page.extend(b".br\n.ad\n");
 
     man.render_description_section(&mut page)?;

@@ -44,7 +44,7 @@ function keyUrl(key, parameters = {}) {
   return `/v2/keys${path}${query && `?${query}`}`;
 }
 
-/** Send a request with the credentials; throws an `ApiError` unless it succeeds. */
+/** Send a request with the credentials; throws an `ApiError` unless it succeeds. With `isOptional`, a 401 opens no login. */
 export async function send(url, options = {}) {
   const headers = authorization ? { Authorization: authorization } : {};
   // Keeps the member from asking the browser for its own login dialog.
@@ -60,7 +60,7 @@ export async function send(url, options = {}) {
   const body = await response.json().catch(() => ({}));
   const { message = `HTTP status ${response.status}`, cause, errorCode: code } = body;
   const error = new ApiError(cause ? `${message} (${cause})` : message, { status: response.status, code, cause });
-  if (response.status === 401) onUnauthorized(error);
+  if (response.status === 401 && !options.isOptional) onUnauthorized(error);
   throw error;
 }
 

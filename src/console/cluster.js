@@ -4,6 +4,7 @@ import { readStatus } from './api.js';
 import {
   byId, element, formatCount, formatNumber, formatSeconds, setText, showMessage,
 } from './dom.js';
+import { labelHost } from './hosts/names.js';
 import { Plot } from './plot.js';
 
 /** The time between two requests, in milliseconds. */
@@ -78,7 +79,7 @@ export class Cluster {
       ? [describeLag(status, last), roundTrip === undefined ? '' : `${formatNumber(roundTrip)} ms`]
       : [`no answer for ${formatSeconds(silence)}`];
     const url = name === own ? null : consoleUrl(clientURL);
-    const who = url ? element('a', { href: url, rel: 'noreferrer' }, name) : name;
+    const who = url ? element('a', { href: url, rel: 'noreferrer' }, labelHost(name)) : labelHost(name);
     return element(
       'li',
       { 'data-state': state, title: error ?? `${name}, version ${status.version}, up ${formatSeconds(status.uptime)}` },

@@ -63,6 +63,7 @@ static FILES: &[File] = &[
     file!("hosts/elements.js", JAVASCRIPT),
     file!("hosts/lists.js", JAVASCRIPT),
     file!("hosts/log.js", JAVASCRIPT),
+    file!("hosts/names.js", JAVASCRIPT),
     file!("hosts/panel.js", JAVASCRIPT),
     file!("hosts/rollouts.js", JAVASCRIPT),
     file!("hosts/services.js", JAVASCRIPT),

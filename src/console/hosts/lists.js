@@ -3,6 +3,7 @@
 
 import { element, formatCount, formatPlural, formatSeconds } from '../dom.js';
 import { createLines, createMark } from './elements.js';
+import { MACHINE_ID } from './names.js';
 
 /**
  * @typedef {import('./api.js').Host} Host
@@ -10,9 +11,6 @@ import { createLines, createMark } from './elements.js';
  * @typedef {import('./elements.js').List} List
  * @typedef {Item & {host: string}} HostItem
  */
-
-/** The name of a member whose cloud-config gives it none. */
-const MACHINE_ID = /^[0-9a-f]{32}$/;
 
 /**
  * Returns the age of a host's last report.

@@ -4,6 +4,7 @@
 import { element, formatCount, formatPlural } from '../dom.js';
 import { createMark, toHash } from './elements.js';
 import { createLog } from './log.js';
+import { labelHost } from './names.js';
 import { createAdvice } from './waits.js';
 
 /**
@@ -83,7 +84,7 @@ function createRow(service) {
 /** @type {(hosts: Service['hosts']) => HTMLElement} */
 function createHosts(hosts) {
   const marks = sortByLevel(hosts).slice(0, HOSTS_MAX).map((host) => {
-    const link = element('a', { href: toHash({ list: 'services', host: host.name }) }, host.name);
+    const link = element('a', { href: toHash({ list: 'services', host: host.name }) }, labelHost(host.name));
     return createMark(toMarkLevel(host), link, ` ${host.state}`);
   });
   const omitted = hosts.length - marks.length;

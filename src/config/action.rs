@@ -154,7 +154,7 @@ fn to_action(
         if config.peer_secret_file.is_none() {
             config.peer_secret_file = credentials::directory(variables)
                 .map(|directory| directory.join(credentials::PEER_SECRET))
-                .filter(|file| file.is_file());
+                .filter(|file| file.is_file() && credentials::is_given(file));
         }
         return Ok(Action::Check { config, notes });
     }

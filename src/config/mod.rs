@@ -9,6 +9,7 @@
 mod action;
 pub mod argv;
 mod data_dir;
+mod data_paths;
 pub(crate) mod errors;
 mod obstacles;
 pub(crate) mod origin;
@@ -32,6 +33,7 @@ pub(crate) use data_dir::{
     EtcdFiles, OWN_FOLDER, REPLACED_PREFIX, STAGED_FOLDER, UNIT_DATA_DIR, has_snapshot,
     is_of_earlier_release, locate_data,
 };
+pub(crate) use data_paths::{list_data_paths, list_discovery_paths};
 pub(crate) use errors::ConfigError;
 pub(crate) use obstacles::read_despite_errors;
 pub(crate) use sources::env::hostname;

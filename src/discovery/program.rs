@@ -6,7 +6,7 @@ use tracing::{error, info};
 
 use super::Service;
 use crate::config::validate::service::{self, DiscoveryAction};
-use crate::config::{DiscoveryConfig, help};
+use crate::config::{DiscoveryConfig, help, list_discovery_paths};
 use crate::host::logging::Logging;
 use crate::host::{Failure, exit, memory, signals, stderr, systemd};
 use crate::net::tls::{self, Acceptor, Connector};
@@ -14,6 +14,10 @@ use crate::net::tls::{self, Acceptor, Connector};
 /// Runs `etcd-discovery`.
 pub fn main() -> ExitCode {
     exit::abort_on_panic();
+    if let Some(code) = systemd::mount_data_if_requested(list_discovery_paths) {
+        return code;
+    }
+
     match service::read(std::env::args_os().skip(1)) {
         Ok(DiscoveryAction::Help) => exit::print(&help::service_help()),
         Ok(DiscoveryAction::Version) => {

@@ -5,13 +5,16 @@ use std::process::ExitCode;
 
 use super::{Tls, daemon, dry_run};
 use crate::config::sources::env;
-use crate::config::{Action, help, read_action};
+use crate::config::{Action, help, list_data_paths, read_action};
 use crate::host::logging::Logging;
 use crate::host::{Failure, exit, memory, stderr, systemd};
 
 /// Runs the `etcd` program with this process's arguments and environment, and returns its exit code.
 pub fn main() -> ExitCode {
     exit::abort_on_panic();
+    if let Some(code) = systemd::mount_data_if_requested(list_data_paths) {
+        return code;
+    }
     if dry_run::is_requested() {
         return dry_run::run();
     }

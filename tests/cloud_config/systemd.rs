@@ -18,7 +18,7 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 const OTHER_SETTINGS: [&[u8]; 3] = [b"EnvironmentFile", b"ExecStartPre", b"ReadWritePaths"];
 
 /// The variables that the `Environment=` lines of a drop-in set. Such a drop-in has a `[Service]` section with these and
-/// [`OTHER_SETTINGS`], and nothing else.
+/// [`OTHER_SETTINGS`], and at most a `[Unit]` section with the mount of a data directory.
 ///
 /// # Panics
 ///
@@ -29,11 +29,18 @@ pub fn environment(text: &str) -> BTreeMap<String, String> {
     for line in logical_lines(text.as_bytes()) {
         if line.starts_with(b"[") {
             in_service = line == b"[Service]";
-            assert!(in_service, "another section: {}", shown(&line));
+            assert!(
+                in_service || line == b"[Unit]",
+                "another section: {}",
+                shown(&line)
+            );
             continue;
         }
         let equals = line.iter().position(|&byte| byte == b'=');
         let (key, value) = line.split_at(equals.expect("a key and a value"));
+        if !in_service && key == b"RequiresMountsFor" {
+            continue;
+        }
         assert!(in_service, "outside of [Service]: {}", shown(&line));
         if OTHER_SETTINGS.contains(&trimmed(key)) {
             continue;

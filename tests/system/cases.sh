@@ -673,18 +673,6 @@ print_block() {
     code' | sed "s/10\.0\.0\./$HOSTS_NET.1/g"
 }
 
-# The cloud-config of the README opens the member to the network.
-case_quick_start() {
-  boot_new h1
-  rm -r "$(host_disk h1)/etc/credstore"
-  install h1
-  within 20 is_active h1 etcd
-  guide h1 readme/user-data
-  guide h1 readme/configure >/dev/null
-  is hello host_run h1 etcdctl set /message hello
-  is hello host_run h1 etcdctl -C "$(host_address h1):4001" get /message
-}
-
 # The sections of the documentation on the package, on hooks and on cloud-config.
 case_readme() {
   local unit path

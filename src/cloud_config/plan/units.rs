@@ -99,7 +99,8 @@ pub(super) fn is_secret(name: &str) -> bool {
     name.ends_with("_PASSWORD")
 }
 
-/// Returns the unit settings that let `etcd.service` create and write to a custom data directory.
+/// Returns the unit settings that let `etcd.service` create and write to a custom data directory, and
+/// that stop the service before the directory is unmounted.
 fn allow_data_directory(directory: &str) -> String {
     if !directory.starts_with('/') || Path::new(directory).starts_with(DATA_DIRECTORY) {
         return String::new();
@@ -111,7 +112,11 @@ fn allow_data_directory(directory: &str) -> String {
     // Create the directory when the service starts, because its file system might not be mounted
     // before then.
     let create = r#"test -e "$$1" || install -d -m 0700 -o etcd -g etcd "$$1""#;
-    format!("ExecStartPre=+/bin/sh -c '{create}' - {path}\nReadWritePaths={writable}\n")
+    let mounted = quote::word(directory);
+    format!(
+        "ExecStartPre=+/bin/sh -c '{create}' - {path}\nReadWritePaths={writable}\n\
+         [Unit]\nRequiresMountsFor={mounted}\n"
+    )
 }
 
 #[cfg(test)]
@@ -154,7 +159,8 @@ mod tests {
         assert_eq!(
             allow_data_directory("/srv/100% etcd"),
             "ExecStartPre=+/bin/sh -c 'test -e \"$$1\" || install -d -m 0700 -o etcd -g etcd \"$$1\"' - \"/srv/100%% etcd\"\n\
-             ReadWritePaths=\"-/srv/100%% etcd\"\n"
+             ReadWritePaths=\"-/srv/100%% etcd\"\n\
+             [Unit]\nRequiresMountsFor=\"/srv/100%% etcd\"\n"
         );
         for inside in ["/var/lib/etcd", "/var/lib/etcd/n1", "n1.etcd"] {
             assert_eq!(allow_data_directory(inside), "");

@@ -8,6 +8,7 @@ use super::loaded::{Loaded, read_if_exists};
 use crate::cloud_config::embedded;
 use crate::cloud_config::paths::{DOCUMENT, DOCUMENT_RECORD};
 use crate::cloud_config::plan::to_digest;
+use crate::config::sources::credentials;
 use crate::host::stderr;
 
 const NAME: &str = "etcd.cloud-config";
@@ -21,7 +22,8 @@ const NAME: &str = "etcd.cloud-config";
 /// - [`SourceError::NoUserData`]: there is neither a credential nor user-data.
 pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     let directory = std::env::var_os("CREDENTIALS_DIRECTORY").unwrap_or_default();
-    let Some(bytes) = read_if_exists(&Path::new(&directory).join(NAME))? else {
+    let path = Path::new(&directory).join(NAME);
+    let (Some(bytes), true) = (read_if_exists(&path)?, credentials::is_given(&path)) else {
         return cloud_init::load(root);
     };
 

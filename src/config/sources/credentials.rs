@@ -30,6 +30,10 @@ const STORE_LIST: &str = "OXETCD_CREDSTORE_LIST";
 /// The stand-in for the path of a credential that was not passed.
 const UNSEEN: &str = "(credential not passed)";
 
+/// The content that the packaged units give to a credential that does not exist, with `SetCredential=`. No option
+/// accepts it as the content of its file.
+const PLACEHOLDER: &[u8] = b"(none)";
+
 /// Options that must come from the same source, each with the names of its credential, the most specific one first: a
 /// certificate must not get another one's key. A CA is a group of its own, so that no certificate displaces it.
 type Group = &'static [(OptionId, &'static [&'static str])];
@@ -66,6 +70,18 @@ pub(crate) fn directory(variables: &Variables) -> Option<PathBuf> {
     variables.get("CREDENTIALS_DIRECTORY").map(PathBuf::from)
 }
 
+/// Tells whether the file of a credential exists, and is not the placeholder. An entry that is not a readable file
+/// counts as given, so that it fails when it is opened.
+pub(crate) fn is_given(path: &Path) -> bool {
+    let Ok(metadata) = path.symlink_metadata() else {
+        return false;
+    };
+
+    let is_placeholder = metadata.len() == PLACEHOLDER.len() as u64
+        && std::fs::read(path).is_ok_and(|content| content == PLACEHOLDER);
+    !is_placeholder
+}
+
 /// Reads the credentials of `etcd-discovery`, as [`read`] does.
 pub(crate) fn read_service(
     variables: &Variables,
@@ -90,8 +106,7 @@ fn read_groups(groups: &[Group], directory: &Path, is_set: impl Fn(OptionId) -> 
         }
         for (key, names) in *group {
             let mut files = names.iter().map(|name| (name, directory.join(name)));
-            // An entry that is not a readable file fails when it is opened.
-            if let Some((name, path)) = files.find(|(_, path)| path.symlink_metadata().is_ok()) {
+            if let Some((name, path)) = files.find(|(_, path)| is_given(path)) {
                 let source = Source::Credential(String::from(*name));
                 layer.set(*key, source, path.display().to_string());
             }
@@ -103,7 +118,7 @@ fn read_groups(groups: &[Group], directory: &Path, is_set: impl Fn(OptionId) -> 
 /// Returns the layer of credentials between the flags and variables (`above`) and the configuration file, and removes
 /// from the file what they replace.
 pub(crate) fn read_between(directory: &Path, above: &Layer, file: &mut Layer) -> Layer {
-    let lacks = |name: &str| !directory.join(name).exists();
+    let lacks = |name: &str| !is_given(&directory.join(name));
     let is_off = |cert| above.find(cert).is_some() && !above.has_value(cert);
     let has_peer_ca = file.has_value(OptionId::PeerCaFile)
         || [above, &*file]
@@ -196,7 +211,7 @@ fn list_store(variables: &Variables) -> String {
 }
 
 fn is_passed(variables: &Variables, name: &str) -> bool {
-    directory(variables).is_some_and(|directory| directory.join(name).exists())
+    directory(variables).is_some_and(|directory| is_given(&directory.join(name)))
 }
 
 fn check_store(variables: &Variables, names: &[&str]) -> Result<(), ConfigError> {

@@ -98,7 +98,7 @@ fn read_file(
     let credential = credentials::directory(variables).map(|path| path.join(credentials::CONFIG));
     match (
         given.find(OptionId::Config),
-        credential.filter(|path| path.exists()),
+        credential.filter(|path| credentials::is_given(path)),
     ) {
         (Some((_, "")), _) => Ok(Layer::default()),
         (Some((_, path)), _) => file::read(path, dialect, faults),

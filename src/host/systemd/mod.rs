@@ -3,6 +3,7 @@
 
 mod drop_ins;
 mod environment;
+mod mounts;
 mod next_start;
 mod preflight;
 pub mod sandbox;
@@ -14,8 +15,11 @@ use std::time::Duration;
 
 use sd_notify::NotifyState;
 
+use crate::config::sources::credentials;
+
 pub use drop_ins::{check_environment, list_changed_variables};
 pub(crate) use drop_ins::{check_environment_files, parse_unit};
+pub(crate) use mounts::mount_data_if_requested;
 pub(crate) use next_start::{NextStart, PACKAGED_UNIT, UnitFiles};
 pub(crate) use preflight::{UnitFault, find_unit_fault, has_unmet_need};
 pub use service::inspected_environment;
@@ -76,7 +80,7 @@ pub fn watchdog() -> Option<Duration> {
 pub fn credential(name: &str) -> Option<PathBuf> {
     let directory = std::env::var_os("CREDENTIALS_DIRECTORY")?;
     let file = PathBuf::from(directory).join(name);
-    file.is_file().then_some(file)
+    (file.is_file() && credentials::is_given(&file)).then_some(file)
 }
 
 /// A status is one line: a second line would be another notification.

@@ -1,0 +1,86 @@
+# The README on a host that also has a public address, and the log of a healthy start.
+#
+# shellcheck shell=bash
+
+PUBLIC_ADDRESS=203.0.113.7
+
+# accepts HOST ADDRESS PORT: whether a host accepts a TCP connection at one of its own addresses.
+accepts() { host_run "$1" bash -c ": </dev/tcp/$2/$3" 2>/dev/null; }
+
+# print_alarms HOST: print the warnings of etcd's units, and the lines in which systemd misses a credential.
+print_alarms() {
+  host_run "$1" "journalctl --sync; journalctl -q -o cat -u 'etcd*' -p warning
+    journalctl -q -o cat | grep 'inherited credential' || true"
+}
+
+# print_exposure HOST: print the findings of doctor about public addresses. Fails unless doctor exits with 0.
+print_exposure() { host_run "$1" etcdctl doctor | sed -n 's/^warning  *public address  *//p'; }
+
+# has_warned HOST TEXT: whether the running etcd has logged a warning with this text.
+has_warned() {
+  host_run "$1" "journalctl -o cat -p warning _PID=\$(systemctl show -P MainPID etcd) | grep -F '$2'"
+}
+
+# The cloud-config of the README opens the member to the private network only.
+case_quick_start() {
+  local port
+  boot_new h1
+  host_run h1 ip address add "$PUBLIC_ADDRESS/32" dev eth0
+  rm -r "$(host_disk h1)/etc/credstore"
+  install h1
+  within 20 is_active h1 etcd
+  guide h1 readme/user-data
+  guide h1 readme/configure >/dev/null
+  is hello host_run h1 etcdctl set /message hello
+  is hello host_run h1 etcdctl -C "$(host_address h1):4001" get /message
+  is hello host_run h1 runuser -u nobody etcdctl get /message
+
+  accepts h1 "$(host_address h1)" 7001 || fail "the peer port is closed"
+  for port in 2379 4001 7001; do
+    ! accepts h1 "$PUBLIC_ADDRESS" "$port" || fail "port $port is open at the public address"
+  done
+  is "" print_exposure h1
+
+  host_run h1 systemctl start etcd-discovery
+  is "" print_alarms h1
+}
+
+# Without bind addresses, the start and doctor name each open port until access control protects it.
+scenario_quick_start_public() {
+  local own port
+  own=$(host_address h1)
+  host_run h1 "sed -i '/bind-addr/d; s/^ *name: .hostname/&\n    v3-addr: $own:2379\n    metrics-addr: 0.0.0.0:2381/' /root/user-data.yaml
+    etcd-cloudinit --join /root/user-data.yaml 2>&1; systemctl start etcd" >/dev/null
+  for port in 2379 2381 4001 7001; do
+    within 20 has_warned h1 "$PUBLIC_ADDRESS:$port"
+    accepts h1 "$PUBLIC_ADDRESS" "$port" || fail "port $port is closed"
+  done
+  is "h1: ports are open to anyone at a public address: client, peer, metrics" print_exposure h1
+
+  host_run h1 "systemd-run --quiet --unit worker -p Type=notify etcd -name w1 -proxy on -peers $own:7001 -addr $own:4002 \
+    -data-dir /srv/worker -unix-socket /run/etcd/worker.sock"
+  within 20 host_run h1 "journalctl -u worker -p warning | grep -F $PUBLIC_ADDRESS:4002"
+  host_run h1 "etcdctl -C unix:///run/etcd/worker.sock doctor | grep 'this host: ports are open.*: client$'" >/dev/null
+
+  host_run h1 'etcdctl user add root --no-password; etcdctl auth enable' >/dev/null
+  is "h1: ports are open to anyone at a public address: client, peer, metrics" print_exposure h1
+  host_run h1 "etcdctl role revoke guest --path '/*' --readwrite" >/dev/null
+  is "h1: ports are open to anyone at a public address: metrics" print_exposure h1
+
+  host_run h1 "echo ETCD_DISCOVERY_ADDR=$own:8087 >/etc/default/etcd-discovery; systemctl restart etcd-discovery"
+  within 20 host_run h1 "journalctl -u etcd-discovery -p warning | grep -F $PUBLIC_ADDRESS:8087"
+}
+
+# Three hosts that boot together form a cluster without a warning.
+scenario_quick_start_forming() { # optional
+  local name peers=
+  for name in h2 h3 h4; do peers+=${peers:+, }$(host_address "$name"):7001; done
+  for name in h2 h3 h4; do
+    install_on_disk "$name"
+    sed "s/^\( *\)name: .hostname/&\n\1cluster-size: 3\n\1peers: [$peers]/" cloud-config/one-machine.yaml | user_data "$name"
+  done
+
+  for name in h2 h3 h4; do host_start "$name"; done
+  for name in h2 h3 h4; do within 90 has_voters "$name" 3; done
+  for name in h2 h3 h4; do is "" print_alarms "$name"; done
+}

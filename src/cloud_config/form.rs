@@ -69,7 +69,8 @@ pub fn detect(bytes: &[u8], report: &mut Report) -> Option<Form> {
 
     let message = match first {
         _ if is_ignition(&text) => {
-            "Ignition configurations are not supported; write the options of etcd as a cloud-config"
+            "Ignition configurations are not supported; let Ignition write a cloud-config to \
+             /etc/credstore/etcd.cloud-config, as in /usr/share/doc/oxetcd/docs/guides/flatcar.md"
         }
         _ if first.starts_with("## template:") => {
             "templates are not supported; use the document that cloud-init makes of it, or values in place of the \
@@ -177,7 +178,10 @@ mod tests {
             ("#Cloud-Config\n", "the first line"),
             ("hostname: x\n", "the first line"),
             ("#!/bin/sh\n", "scripts"),
-            ("{\"ignitionVersion\": 1}", "Ignition"),
+            (
+                "{\"ignitionVersion\": 1}",
+                "/etc/credstore/etcd.cloud-config",
+            ),
             ("{\"ignition\": {\"version\": \"2.0.0\"}}", "Ignition"),
             ("## template: jinja\n#cloud-config\n", "templates"),
             ("\u{feff}#cloud-config\n", "f:1: error: byte order mark"),

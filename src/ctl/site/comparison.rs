@@ -20,6 +20,7 @@ use crate::fleet::site::{SiteStatus, StoredSite, layout};
 use crate::review::join_names;
 use crate::site::plan::{CommandKind, Plan, PlanInput, PlannedCommand, list_missing, plan};
 use crate::site::{Check, Header, Release};
+use crate::template::site::SiteVars;
 
 /// The number of attempts to plan while other jobs keep changing the site.
 const ATTEMPTS_MAX: usize = 10;
@@ -40,6 +41,8 @@ pub(super) struct Comparison {
     pub(super) difference: PlannedChange,
     pub(super) stored: StoredSite,
     pub(super) status: SiteStatus,
+    /// The stored secrets that no service keeps, each with the services that have it now.
+    pub(super) deleted_secrets: BTreeMap<String, Vec<String>>,
     /// The release whose warnings `--strict` refuses.
     checks: Release,
 }
@@ -86,6 +89,7 @@ pub(super) async fn compare(
             plan,
             wanted,
             difference,
+            deleted_secrets: list_deleted_secrets(site, &stored),
             stored,
             status,
             checks: site.compiled.checks,
@@ -116,6 +120,28 @@ impl Comparison {
             "--strict refuses a site with warnings; nothing was changed. Correct them, or accept them with `allow: [{names}]`"
         )))
     }
+}
+
+/// Reads the names from the services' variables, because the caller may not see the secrets' keys.
+fn list_deleted_secrets(site: &LoadedSite, stored: &StoredSite) -> BTreeMap<String, Vec<String>> {
+    let kept = BTreeSet::from_iter(site.compiled.secrets.values().flatten());
+    let mut deleted = BTreeMap::<String, Vec<String>>::new();
+
+    for (_, service) in stored
+        .keys
+        .keys()
+        .filter_map(|key| layout::parse_hook_key(key))
+    {
+        let json = stored.keys.get(&layout::vars_key(site.name(), service));
+        let Some(Ok(vars)) = json.map(|json| SiteVars::from_json(json)) else {
+            continue;
+        };
+
+        for name in vars.secrets.into_iter().filter(|name| !kept.contains(name)) {
+            deleted.entry(name).or_default().push(service.to_owned());
+        }
+    }
+    deleted
 }
 
 /// Returns the site's status once all hosts have joined, or at `deadline`.

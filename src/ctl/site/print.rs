@@ -39,6 +39,10 @@ pub(super) fn report_plan(
     let rights = plan.rights.iter().map(|rights| {
         json!({ "host": rights.target, "key": rights.key, "gains": rights.gains, "loses": rights.loses })
     });
+    let deleted_secrets = comparison
+        .deleted_secrets
+        .iter()
+        .map(|(name, services)| json!({ "name": name, "services": services }));
     let notes = list_notes(plan)
         .into_iter()
         .map(|note| json!({ "severity": "note", "check": null, "message": note, "file": null, "line": null }));
@@ -51,6 +55,7 @@ pub(super) fn report_plan(
     )?;
     report.add("follows", "", follows.collect())?;
     report.add("rights", "", rights.collect())?;
+    report.add("deletedSecrets", "", deleted_secrets.collect())?;
     report.add("storedOnly", "", json!(plan.stored_only))?;
     report.add("waits", "", json!(plan.waits))?;
     report.add("findings", "", findings.collect())
@@ -67,6 +72,12 @@ pub(super) fn format_plan(comparison: &Comparison) -> String {
         ));
     }
     lines.extend(plan.rights.iter().map(describe_rights));
+    for (name, services) in &comparison.deleted_secrets {
+        lines.push(format!(
+            "the secret {name} of {} is deleted, because no service on a host lists it any more; to use it again, supply it with --secrets",
+            services.join(", ")
+        ));
+    }
     for service in &plan.stored_only {
         lines.push(format!("{service} changes without an effect on any host"));
     }

@@ -7,6 +7,7 @@
 //! - [`memory`]: returning freed memory to the system. `memory_limit`: the memory of the host or cgroup.
 //! - [`owner`]: running as the owner of the data directory.
 //! - [`process`]: what this process uses, and the space left on a disk.
+//! - `program`: why a program cannot be started.
 //! - [`signals`]: SIGINT, SIGTERM and SIGHUP.
 //! - [`stderr`]: messages of commands.
 //! - [`systemd`]: notifications, inherited sockets, and unit files.
@@ -22,6 +23,7 @@ pub mod memory;
 pub(crate) mod memory_limit;
 pub mod owner;
 pub mod process;
+pub(crate) mod program;
 pub mod signals;
 pub mod stderr;
 pub mod systemd;

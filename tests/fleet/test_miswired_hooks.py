@@ -59,7 +59,23 @@ def test_a_command_line_that_is_taken_for_a_program_fails_with_that_cause(progra
     group.ctl("apply", group.commit(None))
     hook = json.loads(group.to_hook()) | {"command": ["echo restart web"]}
     group.change(json.dumps(hook), status=5)
-    assert "cannot be started: no such program" in processes.read_log("apply")
+    assert "echo restart web cannot be started: no such program" in processes.read_log("apply")
+
+
+def test_the_program_that_a_step_cannot_start_is_named_without_its_output(programs, processes):
+    group = HookGroup(programs, processes, "v2")
+    script = group.hosts[0].flag("script")
+    script.write_text("#!/no/python\n")
+    script.chmod(0o755)
+    group.change(group.to_hook())
+
+    for settings, cause in [
+        ({"prepare": "true && ngnix -t"}, "prepare: exit 127: cannot start ngnix: no such program"),
+        ({"check": ["./script"]}, 'check: ./script cannot be started: its interpreter "/no/python" is missing'),
+        ({"check": ["/etc/passwd"], "user": "nobody"}, "check: exit 126: cannot start /etc/passwd: Permission denied"),
+    ]:
+        done = group.attempt("apply", group.commit(group.to_hook("B", **settings)), "--undo-on-failure", "--no-values")
+        assert done.returncode == 5 and cause in done.stdout + done.stderr, done
 
 
 def test_the_cause_of_a_failure_outlives_its_undone_hook(programs, processes):

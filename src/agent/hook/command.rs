@@ -3,12 +3,10 @@
 //! Each command leads its own process group, so that a timeout also kills its children. The
 //! command's output goes to the stdout and stderr of this process.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::ExitStatusExt;
-use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,13 +25,10 @@ use super::tail::OutputTail;
 use super::unconfined;
 use super::user::User;
 use crate::agent::inherit::use_own_api;
+use crate::host::program::{self, CODE_NOT_EXECUTABLE, CODE_NOT_FOUND, Obstacle};
 
 /// The exit code that `timeout(1)` returns for a command that took too long.
 const CODE_TIMED_OUT: u8 = 124;
-
-/// The shell's conventional exit codes for "not executable" and "command not found".
-const CODE_NOT_EXECUTABLE: u8 = 126;
-const CODE_NOT_FOUND: u8 = 127;
 
 /// The offset that a shell adds to a fatal signal's number to form the exit code.
 const CODE_SIGNALLED: i32 = 128;
@@ -90,6 +85,8 @@ pub(crate) enum CommandMissing {
     NotExecutable(String),
     #[error("command {0} not found")]
     NotFound(String),
+    #[error("command {0} cannot be started: {1}")]
+    Interpreter(String, Obstacle),
 }
 
 impl CommandSpec {
@@ -99,34 +96,48 @@ impl CommandSpec {
         first.map_or_else(String::new, |word| word.to_string_lossy().into_owned())
     }
 
-    /// Checks that the command currently exists and is executable. A name without a slash is looked
-    /// up in `PATH`.
+    /// Checks that the command's program could be started now.
     ///
     /// # Errors
     ///
-    /// - [`CommandMissing::NotFound`]: the given path does not exist, or `PATH` has no executable
-    ///   of that name.
-    /// - [`CommandMissing::NotExecutable`]: the given path exists, but is not executable.
+    /// The program or its interpreter is missing, or is not executable.
     pub(crate) fn check(&self) -> Result<(), CommandMissing> {
-        let Some(word) = self.words.first() else {
-            return Ok(());
+        let first = self.words.first();
+        match first.and_then(|word| program::find_obstacle(word, self.find_search_path())) {
+            None => Ok(()),
+            Some(Obstacle::Missing) => Err(CommandMissing::NotFound(self.name())),
+            Some(Obstacle::NotExecutable) => Err(CommandMissing::NotExecutable(self.name())),
+            Some(obstacle @ Obstacle::Interpreter(_)) => {
+                Err(CommandMissing::Interpreter(self.name(), obstacle))
+            }
+        }
+    }
+
+    /// Returns the command's own `PATH`, if it has one.
+    fn find_search_path(&self) -> Option<&OsStr> {
+        let (_, value) = self.environment.iter().rfind(|(name, _)| name == "PATH")?;
+        Some(OsStr::new(value))
+    }
+
+    /// Adds the cause to an exit with which a shell or a wrapper says that it cannot start a program.
+    fn explain(&self, outcome: Outcome, tail: Option<&OutputTail>) -> Outcome {
+        let Outcome::Exited(code @ 1..) = outcome else {
+            return outcome;
         };
 
-        let name = self.name();
-        let (exists, is_executable) = if name.contains('/') {
-            let path = PathBuf::from(word);
-            (path.exists(), is_executable(&path))
-        } else {
-            let path = std::env::var_os("PATH").unwrap_or_default();
-            let found = std::env::split_paths(&path).map(|folder| folder.join(word));
-            let any = found.into_iter().any(|path| is_executable(&path));
-            (any, any)
-        };
-
-        match (exists, is_executable) {
-            (_, true) => Ok(()),
-            (true, false) => Err(CommandMissing::NotExecutable(name)),
-            (false, false) => Err(CommandMissing::NotFound(name)),
+        let words = self
+            .words
+            .iter()
+            .map(|word| word.to_string_lossy().into_owned());
+        let output = tail.map(OutputTail::peek).unwrap_or_default();
+        match program::explain_exit(
+            &Vec::from_iter(words),
+            self.find_search_path(),
+            code,
+            &output,
+        ) {
+            Some(cause) => Outcome::LacksProgram { code, cause },
+            None => outcome,
         }
     }
 }
@@ -144,9 +155,18 @@ pub(crate) enum Outcome {
     NotLoaded(String),
     /// The command could not be started. `found` tells whether its program exists.
     NotStarted {
+        program: String,
         found: bool,
         cause: String,
     },
+    /// A shell or a wrapper has exited with `code`, because it could not start the program that
+    /// `cause` names.
+    LacksProgram {
+        code: i32,
+        cause: String,
+    },
+    /// The result of the command is unknown. Holds the reason.
+    Lost(String),
 }
 
 impl Outcome {
@@ -157,14 +177,16 @@ impl Outcome {
     /// Returns the exit code that a shell would report for this outcome.
     pub(super) fn code(&self) -> u8 {
         match self {
-            Self::Exited(code) => u8::try_from(*code).unwrap_or(u8::MAX),
+            Self::Exited(code) | Self::LacksProgram { code, .. } => {
+                u8::try_from(*code).unwrap_or(u8::MAX)
+            }
             Self::Signalled(signal) => u8::try_from(CODE_SIGNALLED + signal).unwrap_or(u8::MAX),
             Self::TimedOut(_) => CODE_TIMED_OUT,
             Self::NotLoaded(_) => 1,
             Self::Stopped => {
                 u8::try_from(CODE_SIGNALLED + Signal::SIGTERM as i32).unwrap_or(u8::MAX)
             }
-            Self::NotStarted { found: true, .. } => CODE_NOT_EXECUTABLE,
+            Self::NotStarted { found: true, .. } | Self::Lost(_) => CODE_NOT_EXECUTABLE,
             Self::NotStarted { found: false, .. } => CODE_NOT_FOUND,
         }
     }
@@ -183,7 +205,11 @@ impl fmt::Display for Outcome {
             }
             Self::Stopped => write!(f, "was terminated at shutdown"),
             Self::NotLoaded(reason) => write!(f, "succeeded, but {reason}"),
-            Self::NotStarted { cause, .. } => write!(f, "cannot be started: {cause}"),
+            Self::NotStarted { program, cause, .. } => {
+                write!(f, "cannot be started: {program}: {cause}")
+            }
+            Self::LacksProgram { code, cause } => write!(f, "exited with code {code}: {cause}"),
+            Self::Lost(reason) => write!(f, "has an unknown result: {reason}"),
         }
     }
 }
@@ -198,17 +224,13 @@ impl Outcome {
             Self::TimedOut(limit) => format!("timeout after {} s", limit.as_secs_f64()),
             Self::Stopped => String::from("terminated"),
             Self::NotLoaded(reason) => reason.clone(),
-            Self::NotStarted { found: false, .. } => {
-                String::from("cannot be started: no such program")
+            Self::NotStarted { program, cause, .. } => {
+                format!("{program} cannot be started: {cause}")
             }
-            Self::NotStarted { found: true, .. } => String::from("cannot be started"),
+            Self::LacksProgram { code, cause } => format!("exit {code}: {cause}"),
+            Self::Lost(reason) => format!("unknown result: {reason}"),
         }
     }
-}
-
-fn is_executable(path: &Path) -> bool {
-    std::fs::metadata(path)
-        .is_ok_and(|meta| meta.is_file() && meta.permissions().mode() & 0o111 != 0)
 }
 
 /// Runs a command until it exits, times out or is terminated at shutdown.
@@ -221,19 +243,14 @@ pub(super) async fn run(
     let event = input.stdin.clone().unwrap_or_default();
     let mut child = match spawn(&spec, input) {
         Ok(child) => child,
-        Err(error) => {
-            return Outcome::NotStarted {
-                found: error.kind() != io::ErrorKind::NotFound,
-                cause: format!("{}: {error}", spec.name()),
-            };
-        }
+        Err(outcome) => return outcome,
     };
 
     let stdout = child.stdout.take();
     let stderr = child.stderr.take();
     let waiting = wait(child, &spec, &event, stage);
     let Some(tail) = tail else {
-        return waiting.await;
+        return spec.explain(waiting.await, None);
     };
 
     let has_ended = watch::Sender::new(false);
@@ -245,7 +262,8 @@ pub(super) async fn run(
 
     let stdout = tail.relay(stdout, io::stdout(), has_ended.subscribe());
     let stderr = tail.relay(stderr, io::stderr(), has_ended.subscribe());
-    Box::pin(async { tokio::join!(waiting, stdout, stderr).0 }).await
+    let outcome = Box::pin(async { tokio::join!(waiting, stdout, stderr).0 }).await;
+    spec.explain(outcome, Some(&tail))
 }
 
 async fn wait(
@@ -269,7 +287,7 @@ async fn wait(
     terminate(&mut child, group, stage).await.unwrap_or(outcome)
 }
 
-fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
+fn spawn(spec: &CommandSpec, input: Input) -> Result<Child, Outcome> {
     let mut words = match &spec.user {
         Some(user) => user.wrap_command(&spec.words),
         None => spec.words.clone(),
@@ -279,7 +297,8 @@ fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
     }
 
     let mut words = words.into_iter();
-    let mut command = Command::new(words.next().unwrap_or_default());
+    let first = words.next().unwrap_or_default();
+    let mut command = Command::new(&first);
 
     let stdin = match input.stdin {
         Some(_) => Stdio::piped(),
@@ -310,7 +329,11 @@ fn spawn(spec: &CommandSpec, input: Input) -> io::Result<Child> {
     }
     command.envs(input.variables.set);
 
-    with_original_limit(|| command.spawn())
+    with_original_limit(|| command.spawn()).map_err(|error| Outcome::NotStarted {
+        program: first.to_string_lossy().into_owned(),
+        found: error.kind() != io::ErrorKind::NotFound,
+        cause: program::explain_error(&first, spec.find_search_path(), &error),
+    })
 }
 
 /// Writes the event to the command's stdin. Ignores errors, because the command need not read its
@@ -371,9 +394,6 @@ fn to_outcome(status: io::Result<ExitStatus>) -> Outcome {
             (Some(code), _) => Outcome::Exited(code),
             (None, signal) => Outcome::Signalled(signal.unwrap_or_default()),
         },
-        Err(error) => Outcome::NotStarted {
-            found: true,
-            cause: error.to_string(),
-        },
+        Err(error) => Outcome::Lost(error.to_string()),
     }
 }

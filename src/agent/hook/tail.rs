@@ -29,6 +29,12 @@ impl OutputTail {
         tail.drain(..excess);
     }
 
+    /// Returns the whole buffer, and keeps it.
+    pub(super) fn peek(&self) -> String {
+        let tail = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        String::from_utf8_lossy(&tail).into_owned()
+    }
+
     /// Empties the buffer and returns its last lines.
     pub(super) fn take(&self) -> String {
         let bytes = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));

@@ -17,7 +17,7 @@ pub(crate) enum LockError {
     #[error("cannot handle {0}: {1}")]
     Signal(Signal, io::Error),
     #[error("cannot start {}: {}", .0.display(), .1)]
-    Start(OsString, io::Error),
+    Start(OsString, String),
     #[error("cannot request the lock {0}: no answer for {1} s")]
     NoResponse(String, u64),
     #[error("lock {0} lost: its node was removed or has expired")]

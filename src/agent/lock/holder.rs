@@ -18,6 +18,7 @@ use super::queue::{KILL_AFTER, QueueNode};
 use super::terminal::Terminal;
 use super::{CODE_SIGNALLED, LockError, Signals, clock};
 use crate::agent::drain::DrainWatch;
+use crate::host::program::explain_error;
 use crate::host::stderr;
 
 /// The polling interval for two events that send this process no signal:
@@ -100,7 +101,7 @@ impl Holder {
             .env("ETCD_LOCK_INDEX", index.to_string())
             .process_group(0)
             .spawn()
-            .map_err(|error| LockError::Start(name, error))?;
+            .map_err(|error| LockError::Start(name.clone(), explain_error(&name, None, &error)))?;
 
         let group = Pid::from_raw(child.id().cast_signed());
         Ok(Self {

@@ -11,6 +11,7 @@ use hyper::header::{ACCEPT, CONNECTION, USER_AGENT};
 
 use crate::cluster::Address;
 use crate::ctl::{Exit, GlobalOptions, args, session};
+use crate::host::program::explain_exit;
 use crate::net::http::Connection;
 use crate::net::tls::Connector;
 use crate::net::{ConnectOptions, ProxyRule, connect_tcp};
@@ -122,8 +123,9 @@ async fn fetch_status(address: &Address, path: &str) -> Result<u16, Box<dyn std:
 }
 
 fn check_command(text: &str) -> Result<(), Exit> {
-    let status = process::Command::new("/bin/sh")
-        .args(["-e", "-c", text])
+    let words = ["/bin/sh", "-e", "-c", text].map(String::from);
+    let status = process::Command::new(&words[0])
+        .args(&words[1..])
         .stdin(Stdio::null())
         .status();
     let status = status.map_err(|error| fail(format!("cannot run /bin/sh: {error}")))?;
@@ -132,7 +134,14 @@ fn check_command(text: &str) -> Result<(), Exit> {
     }
 
     // End with a line of our own. An announcer publishes the last line, and the command's may quote a secret.
-    Err(fail(format!("\nthe `health` command failed ({status})")))
+    let mut line = format!("\nthe `health` command failed ({status})");
+    if let Some(cause) = status
+        .code()
+        .and_then(|code| explain_exit(&words, None, code, ""))
+    {
+        line += &format!(": {cause}");
+    }
+    Err(fail(line))
 }
 
 fn fail(message: impl Into<String>) -> Exit {

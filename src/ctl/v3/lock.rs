@@ -25,6 +25,7 @@ use crate::client::v3::{self, Watch, WatchEvent};
 use crate::ctl::drain::watch_drains;
 use crate::ctl::{Exit, args};
 use crate::fleet::report::{HOLDING, Level};
+use crate::host::program::explain_error;
 use crate::host::stderr;
 use crate::proto::{
     KeyValue, LeaseGrantRequest, LeaseRevokeRequest, PutRequest, RangeRequest, RangeResponse,
@@ -392,7 +393,10 @@ async fn run_command(
         .stdin(Stdio::null())
         .status()
         .await
-        .map_err(|error| Exit::usage(format!("cannot start {}: {error}", program.display())))?;
+        .map_err(|error| {
+            let cause = explain_error(program, None, &error);
+            Exit::usage(format!("cannot start {}: {cause}", program.display()))
+        })?;
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     match code.unwrap_or(u8::MAX) {
         0 => Ok(()),

@@ -11,6 +11,7 @@ use crate::client::v3::{Watch, WatchEvent};
 use crate::ctl::notation::quote;
 use crate::ctl::terminal::output;
 use crate::ctl::{Exit, args};
+use crate::host::program::explain_error;
 use crate::host::stderr;
 use crate::proto::{WatchCreateRequest, WatchResponse};
 
@@ -108,7 +109,7 @@ async fn run_for_events(
             .stdin(std::process::Stdio::null())
             .status()
             .await
-            .map_err(|error| failed(error.to_string()))?;
+            .map_err(|error| failed(explain_error(program, None, &error)))?;
         if !status.success() {
             return Err(failed(status.to_string()));
         }

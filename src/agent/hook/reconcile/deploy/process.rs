@@ -124,10 +124,7 @@ impl TurnProcess {
         match timeout(TICK, self.task.join_next()).await.ok()?? {
             Ok(Outcome::Stopped) if self.is_timed_out => Some(Outcome::TimedOut(self.limit)),
             Ok(outcome) => Some(outcome),
-            Err(error) => Some(Outcome::NotStarted {
-                found: true,
-                cause: error.to_string(),
-            }),
+            Err(error) => Some(Outcome::Lost(error.to_string())),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The state that a host reports about its `hooks-from` setting, which loads hook definitions from keys in the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +51,9 @@ pub(crate) struct SiteSource {
     /// The unit that each service left running when the host last retired it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) running_units: BTreeMap<String, String>,
+    /// Those of these services that are known to have found their unit stopped and disabled.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) started_by: BTreeSet<String>,
 }
 
 /// A key whose current value is a hook definition that a host refuses to run.

@@ -164,9 +164,14 @@ fn decide(
         if removal_wait.is_none() && retirement.restarts {
             removal_wait = departure.find_restart_wait();
         }
+        let undone_since = departure.find_undone_since();
         return Ok(Clearance {
             removal_wait,
-            undone_since: departure.find_undone_since(),
+            undone_since,
+            manually_undone_since: match undone_since {
+                Some(_) => None,
+                None => departure.find_any_undone_since(),
+            },
             ..Clearance::default()
         });
     }

@@ -6,17 +6,21 @@ use super::Service;
 use super::observations::observe_hooks;
 use super::order::add_order_waits;
 use super::record_error::RecordError;
-use super::rollout_rights::{mask_instances, may_follow, may_read_drains, may_use_key};
+use super::rollout_rights::{
+    identify_sender, mask_instances, may_follow, may_read_drains, may_use_key,
+};
 use crate::access::Principal;
 use crate::access::ranges::Permission;
 use crate::api::Api;
 use crate::fleet::hook_keys::{SOURCE_NAME, to_hook_name};
+use crate::fleet::report::Leftover;
 use crate::fleet::rollout::coordinator::{
     ChangeHistory, FleetHooks, KeyChange, list_halt_suspects,
 };
 use crate::fleet::rollout::state::{ChangeRecord, FleetState};
 use crate::fleet::rollout::{
     ChangeOutcome, ChangeProgress, Group, HookResult, HookStage, KeyScope, Overview, ProgressQuery,
+    UndoLeftover,
 };
 use crate::membership::reports::Reports;
 use crate::store::Store;
@@ -157,6 +161,9 @@ impl Survey<'_> {
                     .find(|later| later.undoes == Some(change.id))
                     .map(|undo| undo.id);
             }
+            if record.outcome == ChangeOutcome::Succeeded {
+                self.add_leftovers(change, &mut progress);
+            }
         } else if self.awaits_leader(change, &scopes) {
             progress.outcome = Some(ChangeOutcome::InProgress);
         }
@@ -179,6 +186,47 @@ impl Survey<'_> {
             }
         }
         progress
+    }
+
+    /// Adds the paths that the hooks of `undo` have left behind, according to the hosts' reports.
+    fn add_leftovers(&self, undo: &KeyChange, progress: &mut ChangeProgress) {
+        let Some(undone) = undo.undoes.and_then(|id| self.store.find_change(id)) else {
+            return;
+        };
+        // A removed hook may have no result of its own, so also go by the changed keys.
+        let defined = BTreeSet::from_iter(undo.keys.keys().map(|key| to_hook_name(key)));
+        let mut hosts_by_path = BTreeMap::<_, BTreeSet<String>>::new();
+
+        for heard in self.reports.list_heard() {
+            let host = &heard.report.name;
+            let results = progress.hooks.iter().filter(|result| result.host == *host);
+            let hooks = BTreeSet::from_iter(results.map(|result| result.group.hook.as_str()));
+            if hooks.is_empty() || identify_sender(self.store, &heard).is_none() {
+                continue;
+            }
+
+            for item in &heard.report.items.hooks {
+                let reported = &item.notices.leftovers;
+                for leftover in reported {
+                    let hook = leftover.hook.as_str();
+                    let is_affected = hooks.contains(hook) || defined.contains(hook);
+                    let is_older = leftover.index.is_some_and(|index| index <= undone.since);
+                    if is_affected && !is_older {
+                        let path = (leftover.path.clone(), leftover.original.clone());
+                        hosts_by_path.entry(path).or_default().insert(host.clone());
+                        progress.lacks_leftovers |= Leftover::may_be_truncated(reported);
+                    }
+                }
+            }
+        }
+
+        for ((path, original), hosts) in hosts_by_path {
+            progress.leftovers.push(UndoLeftover {
+                path,
+                original,
+                hosts: Vec::from_iter(hosts),
+            });
+        }
     }
 
     fn follow_prefixes(&self) -> ChangeProgress {

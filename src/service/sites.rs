@@ -125,6 +125,7 @@ fn add_report(host: &mut SiteHost, report: &Report, site: &str) {
 
     if let Some(source) = report.items.find_site() {
         host.running_units.clone_from(&source.running_units);
+        host.started_by.clone_from(&source.started_by);
     }
     if host.address.is_none() {
         host.address.clone_from(&report.address);

@@ -1,6 +1,8 @@
 """What leaves a hook leaves its hosts. Needs root."""
 
+import json
 import os
+import re
 from pathlib import Path
 
 import pytest
@@ -83,6 +85,36 @@ def test_the_undo_of_an_edit_restores_displaced_paths(programs, processes, prune
 
     [untouched] = [host for host in pair.hosts if host.name != steps[0][0]]
     assert "has left" not in untouched.read_log()
+
+
+@pytest.mark.parametrize("name", ["app.yaml", "added.yaml"])
+def test_a_manual_undo_restores_displaced_paths_or_names_what_it_leaves(programs, processes, name):
+    group = HookGroup(programs, processes, "v2")
+    [host] = group.hosts
+    files = plant_packaged_paths(group)
+
+    def apply_and_undo(items, **settings):
+        """Add the items to the hook `app` or as a hook of their own, and return the warnings of the undo."""
+        group.change(group.to_hook(**settings))
+        templates = None if name == "added.yaml" else [group.to_template()]
+        hooks = {"app.yaml": group.to_hook(**settings), name: group.to_hook(templates=templates, files=items, **settings)}
+        applied = group.attempt("-o", "json", "apply", group.write({"value": "1"}, others={HOOKS: hooks}), "--wait")
+        undone = group.attempt("undo", str(json.loads(applied.stdout)["change"]["id"]), "--wait")
+        assert applied.returncode == undone.returncode == 0, (applied, undone)
+        return undone.stderr
+
+    new = group.to_template(name="new.conf")
+    for items, prune in (files, None), ([*files, new], True):
+        assert "the undo has" not in apply_and_undo(items, prune=prune)
+        assert_packaged_paths(group)
+        assert list_files(host) == ["app"]
+
+    # Without `prune` the new file stays, and the originals might conflict with it.
+    printed = apply_and_undo([*files, new])
+    assert f"the undo has left {group.shared}/new.conf on w1\n" in printed
+    copies = dict(re.findall(rf"not restored {group.shared}/(\w+) on w1; the original is saved there as (\S+)", printed))
+    assert (host.folder / copies["cron"]).read_text() == "packaged"
+    assert os.readlink(host.folder / copies["default"]) == "cron"
 
 
 def test_an_undo_to_a_hook_without_files_removes_and_restores(programs, processes):

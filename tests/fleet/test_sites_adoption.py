@@ -42,13 +42,36 @@ def test_a_running_service_is_adopted_only_with_equal_files_and_outlasts_the_sit
     assert "\n  restart web\n" in site.ctl("apply", ".", "--strict")
     assert host.take_steps() == ["web restart"]
 
+    # A repair does not make the files the site's own.
+    for path in "/etc/systemd/system/web.service", "/srv/web.conf":
+        (host.root / path[1:]).unlink()
+        wait_for(lambda path=path: host.read(path), f"{path} is repaired")
+        site.apply()
+    host.take_steps()
+
     site.write_groups({"web": {"hosts": ["w1"]}})
     shutil.rmtree(site.path / "services/web")
     printed = site.ctl("apply", ".")
-    assert "web.service still runs on w1" in printed and "systemctl disable --now web.service\n" in printed
-    assert "the removed service web has left web.service running, with /" in site.ctl("host", "show", "w1")
+    assert "web.service still runs on w1" in printed and "systemctl" not in printed
+    shown = site.ctl("host", "show", "w1")
+    assert "the removed service web has left web.service running, with /" in shown and "stop the unit" not in shown
     assert read_tree(host.root, "srv/*") == {"/srv/web.conf": (b"edited by hand\n", 0o600)}
     assert host.take_steps() == []
+
+
+def test_a_plan_names_the_secrets_that_parking_a_service_deletes(site):
+    site.write_service("web", {"/srv/web.key.j2": "{{ db_password }} {{ token }}"}, secrets=["db_password", "token"])
+    site.write_service("cron", {"/srv/cron.key.j2": "{{ token }}"}, secrets=["token"])
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["web", "cron"]}})
+    site.apply(secrets={"db_password": "s3cr3t-one", "token": "s3cr3t-two"})
+    assert site.plan()["deletedSecrets"] == []
+
+    site.write_groups({"web": {"hosts": ["w1"], "services": ["cron"]}, "parked": {"hosts": [], "services": ["web"]}})
+    for client in site, site.add_client("review", "production.plan"):
+        assert client.plan()["deletedSecrets"] == [{"name": "db_password", "services": ["web"]}]
+    printed = site.ctl("apply", ".")
+    assert "the secret db_password of web is deleted" in printed and "secret token" not in printed
+    assert site.plan()["deletedSecrets"] == []
 
 
 def test_a_service_replaces_the_hook_of_its_name(site):

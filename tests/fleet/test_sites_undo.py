@@ -97,7 +97,7 @@ def test_an_undone_adoption_leaves_only_the_old_announcer(site, has_hook):
     site.write_service("web", {"/srv/web.conf": "one\n"}, restart="web", check=FAILS_ON_W2, files={OLD_ANNOUNCER: {"absent": True}})
     printed = fail_after_w1(site)
 
-    assert has_hook or "web.service still runs on w1" in printed
+    assert "still runs on" not in printed
     assert "stopped etcd-announce@web" in site.processes.read_log("w1-hooks")
     wait_for(lambda: set(w1.list_units()) == {"web", "etcd-announce@web"}, "only the old announcer runs")
     assert w1.list_units()["web"] == pid
@@ -157,6 +157,42 @@ def test_an_undo_restarts_an_adopted_unit_on_one_host_at_a_time(site):
     assert (w1.root / "run/probes").stat().st_mtime < (w2.root / "run/loaded").stat().st_mtime
 
 
+def test_a_manual_undo_restores_files_and_restarts_the_unit_that_ran_before(site):
+    w1, w2 = site.hosts.values()
+    for host in (w1, w2):
+        write_private(host.root / "srv/web.conf", "by hand\n")
+        write_private(host.root / "srv/default", "packaged\n")
+        install_unit(host, "cat /srv/web.conf >>/run/loaded")
+        host.run("systemctl", "start", "web")
+    before = read_tree(w1.root, "srv/*")
+
+    sources = {"/srv/web.conf": "from git\n", "/srv/new": "new\n"}
+    write_without_unit(site, sources, overwrite=True, files={"/srv/default": {"absent": True}})
+    change = site.read_json("apply", ".")["change"]["id"]
+    printed = site.ctl("undo", str(change), "--force", "--wait")
+
+    assert read_tree(w1.root, "srv/*") == read_tree(w2.root, "srv/*") == before
+    wait_for(lambda: w1.read("/run/loaded") == "by hand\nfrom git\nby hand\n", "the unit loads its restored file")
+    assert "warning" not in printed, printed
+
+
+def test_an_undo_names_a_displaced_file_that_it_cannot_restore(site):
+    w1 = site.hosts["w1"]
+    site.place(web=["w1"])
+    site.write_service("web", {"/srv/kept": "kept\n"})
+    site.apply()
+
+    write_private(w1.root / "srv/web.conf", "by hand\n")
+    site.write_service("web", {"/srv/web.conf": "from git\n"}, overwrite=True)
+    change = site.read_json("apply", ".")["change"]["id"]
+    copy = "/var/lib/etcd-hooks/displaced/srv/web.conf~"
+    (w1.root / copy[1:]).write_text("damaged\n")
+
+    undone = site.read_json("undo", str(change), "--wait")
+    assert undone["leftovers"] == [{"path": "/srv/web.conf", "original": copy, "hosts": ["w1"]}]
+    assert w1.read("/srv/web.conf") == "from git\n"
+
+
 def test_an_undo_stops_at_a_unit_that_stays_unhealthy(site):
     w1, w2 = site.hosts.values()
     printed = undo_an_adoption(site, UNTIL_RESTORED)
@@ -196,7 +232,8 @@ def test_a_new_service_without_files_starts_only_a_stopped_unit(site):
     assert w2.list_units()["web"] == pid
 
     change = site.read_json("status", ".")["services"][0]["applied"]["change"]
-    assert "web.service still runs on w1, w2" in site.ctl("undo", str(change), "--force", "--wait")
+    printed = site.ctl("undo", str(change), "--force", "--wait")
+    assert "web.service still runs on w1, where the undone change has started it; to stop it there" in printed
     assert "web" in w1.list_units() and "web" in w2.list_units()
 
 
@@ -209,7 +246,8 @@ def test_a_retirement_fails_while_the_check_of_a_remaining_unit_needs_the_files(
     site.apply()
 
     site.place(web=[])
-    assert "stop web.service on this host" in site.ctl("apply", ".", status=FAILED)
+    printed = site.ctl("apply", ".", status=FAILED)
+    assert "web.service keeps running; first apply the service with a `check`" in printed and "stop web" not in printed
     assert "web" in w1.list_units()
     assert w1.read("/srv/web.conf") == "one\n"
 

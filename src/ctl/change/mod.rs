@@ -6,6 +6,7 @@ pub(super) mod diff;
 mod file;
 mod hook_keys;
 mod later_jobs;
+mod leftovers;
 mod legacy_queue;
 mod legacy_wait;
 mod queue;

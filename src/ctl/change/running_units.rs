@@ -1,6 +1,6 @@
 //! Warns of the units that outlast a site's services.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::report::ChangeReport;
 use crate::ctl::Exit;
@@ -12,9 +12,13 @@ use crate::fleet::rollout::advice::quote;
 use crate::fleet::site::layout;
 
 /// Warns of the units that still run on the hosts where a change has retired their services.
+///
+/// An undo mentions only the units that the undone change is known to have started. Any other unit
+/// may be one that the host has run all along, such as its SSH server.
 pub(super) async fn report_running_units(
     session: &Session,
     results: &[HookResult],
+    is_undo: bool,
     report: &mut ChangeReport,
 ) -> Result<(), Exit> {
     // A retirement is the only effect that is reported under the key of the hook itself.
@@ -36,22 +40,30 @@ pub(super) async fn report_running_units(
         return Ok(());
     };
 
-    let mut running = BTreeMap::<&str, Vec<&str>>::new();
+    let mut running = BTreeMap::<&str, BTreeSet<&str>>::new();
+    let mut started = BTreeMap::<&str, BTreeSet<&str>>::new();
     for (_, service, name) in retired {
-        let host = status.hosts.get(name);
-        if let Some(unit) = host.and_then(|host| host.running_units.get(service)) {
-            running.entry(unit).or_default().push(name);
+        if let Some(host) = status.hosts.get(name)
+            && let Some(unit) = host.running_units.get(service)
+        {
+            running.entry(unit).or_default().insert(name);
+            if host.started_by.contains(service) {
+                started.entry(unit).or_default().insert(name);
+            }
         }
     }
 
-    for (unit, hosts) in &mut running {
-        hosts.sort_unstable();
-        hosts.dedup();
-        let warning = format!(
-            "etcdctl: warning: {unit} still runs on {}, because the site did not create that unit; to stop it there: systemctl disable --now {}",
-            hosts.join(", "),
-            quote(unit)
-        );
+    for (unit, hosts) in if is_undo { &started } else { &running } {
+        let hosts = Vec::from_iter(hosts.iter().copied()).join(", ");
+        let cause = if is_undo {
+            format!(
+                "where the undone change has started it; to stop it there: systemctl disable --now {}",
+                quote(unit)
+            )
+        } else {
+            String::from("because the site did not create that unit")
+        };
+        let warning = format!("etcdctl: warning: {unit} still runs on {hosts}, {cause}");
         print_progress(session, &to_line(&warning));
     }
     report.add("runningUnits", "", serde_json::json!(running))

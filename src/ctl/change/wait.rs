@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::later_jobs::LaterJobs;
+use super::leftovers::report_leftovers;
 use super::report::ChangeReport;
 use super::running_units::report_running_units;
 use super::whole_file::AppliedFile;
@@ -117,7 +118,11 @@ impl ChangeWait<'_> {
             return self.confirm_values().await;
         };
 
-        let Err(exit) = self.report_outcome("wait", &followed, &deadline).await else {
+        let is_undo = self.verb == Verb::Undo;
+        let Err(exit) = self
+            .report_outcome("wait", is_undo, &followed, &deadline)
+            .await
+        else {
             return Box::pin(self.confirm_success(hooks, &followed, &mut deadline)).await;
         };
 
@@ -318,6 +323,7 @@ impl ChangeWait<'_> {
     async fn report_outcome(
         &mut self,
         field: &str,
+        is_undo: bool,
         followed: &FollowedChange,
         deadline: &WaitDeadline,
     ) -> Result<(), Exit> {
@@ -329,8 +335,15 @@ impl ChangeWait<'_> {
         self.report.add(field, &hosts, json)?;
 
         if followed.has_succeeded() {
+            report_leftovers(self.session, &followed.progress, self.report)?;
             let results = &followed.progress.hooks;
-            return Box::pin(report_running_units(self.session, results, self.report)).await;
+            return Box::pin(report_running_units(
+                self.session,
+                results,
+                is_undo,
+                self.report,
+            ))
+            .await;
         }
         Err(Exit::incomplete(
             followed.explain(self.session, deadline).await,
@@ -363,7 +376,8 @@ impl ChangeWait<'_> {
 
         let mut deadline = WaitDeadline::new(self.limit);
         let followed = hooks.follow(self.session, undo, &mut deadline).await?;
-        self.report_outcome("undoWait", &followed, &deadline).await
+        self.report_outcome("undoWait", true, &followed, &deadline)
+            .await
     }
 
     /// Returns the status and advice for a change that has not succeeded, but whose values are still in effect.

@@ -105,6 +105,8 @@ impl SiteSource {
             clean(&mut unit, NAME_BYTES_MAX);
             self.running_units.insert(service, unit);
         }
+        self.started_by
+            .retain(|service| self.running_units.contains_key(service));
 
         if let Some(diff) = &mut self.refused_diff {
             *diff = escape_controls(diff).into_owned();

@@ -31,7 +31,7 @@ pub(crate) use self::facts::{
 pub(crate) use self::failure::{
     JOURNAL_BYTES_MAX, ListedFailure, REMOVED_HOOKS_MAX, RemovedHook, StepFailure, bound_output,
 };
-pub(crate) use self::notices::{Drift, KeptMode, Notices};
+pub(crate) use self::notices::{Drift, KeptMode, Leftover, Notices};
 use crate::api::Api;
 pub(crate) use crate::fleet::hook_keys::HookSource;
 use crate::fleet::hook_source::SiteSource;

@@ -1,5 +1,6 @@
 //! Warnings that do not affect a hook's state: template warnings, and files that other programs have changed.
 
+use std::cmp::Reverse;
 use std::ops::Not;
 
 use jiff::Timestamp;
@@ -13,6 +14,9 @@ const NOTICES_MAX: usize = 8;
 
 /// The maximum number of [`KeptMode`] notices of a hook. The rest follow once these are resolved.
 const KEPT_MODES_MAX: usize = 32;
+
+/// The maximum number of [`Leftover`] notices of a hook.
+const LEFTOVERS_MAX: usize = 32;
 
 const WORLD_READABLE: u32 = 0o004;
 
@@ -36,6 +40,22 @@ pub(crate) struct Notices {
     /// The files that a site's `plan` and `apply` warn of.
     #[serde(rename = "keptModes", skip_serializing_if = "Vec::is_empty")]
     pub(crate) kept_modes: Vec<KeptMode>,
+    /// The paths that an undo names. The item of `hooks-from` has those of removed hooks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) leftovers: Vec<Leftover>,
+}
+
+/// A path that a hook no longer names, and has neither removed nor restored.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Leftover {
+    pub(crate) hook: String,
+    pub(crate) path: String,
+    /// The saved copy of what the hook has replaced or removed at `path`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) original: Option<String>,
+    /// The index for which the hook has created or displaced the path, if it has done either.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) index: Option<u64>,
 }
 
 /// A site's file that is private although its `default-mode` is world-readable, or the reverse.
@@ -81,8 +101,7 @@ impl Notices {
             clean(warning, DETAIL_BYTES_MAX);
         }
 
-        self.drift
-            .sort_by_key(|drift| std::cmp::Reverse(drift.time));
+        self.drift.sort_by_key(|drift| Reverse(drift.time));
         self.drift.truncate(NOTICES_MAX);
         for drift in &mut self.drift {
             clean(&mut drift.path, NAME_BYTES_MAX);
@@ -93,6 +112,28 @@ impl Notices {
             clean(&mut kept.path, DETAIL_BYTES_MAX);
             clean(&mut kept.owner, NAME_BYTES_MAX);
         }
+
+        Leftover::keep_latest(&mut self.leftovers);
+        for leftover in &mut self.leftovers {
+            clean(&mut leftover.hook, NAME_BYTES_MAX);
+            clean(&mut leftover.path, DETAIL_BYTES_MAX);
+            if let Some(original) = &mut leftover.original {
+                clean(original, DETAIL_BYTES_MAX);
+            }
+        }
+    }
+}
+
+impl Leftover {
+    /// Keeps as many leftovers as a report takes: the latest, and among those the displaced paths.
+    pub(crate) fn keep_latest(leftovers: &mut Vec<Self>) {
+        leftovers.sort_by_key(|leftover| Reverse((leftover.index, leftover.original.is_some())));
+        leftovers.truncate(LEFTOVERS_MAX);
+    }
+
+    /// Returns whether a host may have omitted some of its leftovers beside `reported`.
+    pub(crate) fn may_be_truncated(reported: &[Self]) -> bool {
+        reported.len() >= LEFTOVERS_MAX
     }
 }
 

@@ -56,7 +56,7 @@ pub(crate) use instances::{
 };
 pub(crate) use outcome::{
     AutomaticUndo, ChangeOutcome, ChangeProgress, HookResult, HookStage, ListedChange,
-    ProgressQuery, Supersession, Suspect,
+    ProgressQuery, Supersession, Suspect, UndoLeftover,
 };
 pub(crate) use overview::{
     HostDrains, ListedHalt, ListedHost, ListedRollout, Overview, OwnName, OwnRecords,

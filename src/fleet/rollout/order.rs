@@ -111,6 +111,9 @@ pub(crate) struct Clearance {
     /// The first index of the failed change whose automatic undo takes a site's service from the host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) undone_since: Option<u64>,
+    /// The same for a manual undo. Hosts before release 0.6.0 take that for an ordinary removal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) manually_undone_since: Option<u64>,
 }
 
 /// A state hook that some host runs, for checking the `after` of a change.

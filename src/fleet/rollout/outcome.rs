@@ -173,6 +173,21 @@ pub(crate) struct ChangeProgress {
     /// Whether `hooks` may be incomplete because the member is missing host reports, for example just after it has started.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) lacks_reports: bool,
+    /// The paths that the queried change has left behind, if it is an undo that has succeeded.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) leftovers: Vec<UndoLeftover>,
+    /// Whether a host has more leftovers than its report takes.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) lacks_leftovers: bool,
+}
+
+/// A path that an undo has neither removed nor restored.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct UndoLeftover {
+    pub(crate) path: String,
+    /// The saved copy of what the undone change has replaced or removed at `path`.
+    pub(crate) original: Option<String>,
+    pub(crate) hosts: Vec<String>,
 }
 
 /// The API's summary of the most recent change to a rollout's keys.

@@ -71,5 +71,5 @@ pub(crate) use site::instances::to_backend;
 pub(super) use site::leaving::follow_while_leaving;
 pub(crate) use storage::claim::ClaimError;
 pub(crate) use storage::record::request_retry;
-pub(super) use undo::{fetch_last_change, find_undone_in_site, find_undone_since};
+pub(super) use undo::{Undo, fetch_last_change, find_undo, find_undo_in_site};
 pub(crate) use versions::predict_steps;

@@ -360,7 +360,11 @@ impl Run {
             if owned::depends_on_undo(&plan, &prepared) {
                 // Without an answer, keep the files. They are then named as leftovers.
                 let asking = Box::pin(undo::find_for_hook(&renderer.client, &plan, prepared.index));
-                prepared.removals.undone_since = asking.await;
+                if let (Some(last), Ok(wanted)) = (asking.await, &prepared.files)
+                    && owned::is_restoring_undo(last, &plan.state, plan.prunes(), wanted)
+                {
+                    prepared.removals.undone_since = Some(last.since);
+                }
             }
 
             if plan.has_templates() {
@@ -473,7 +477,14 @@ impl Run {
 
     fn find_leftovers(&mut self) {
         let leftovers = match &*self.targets.borrow() {
-            Some(prepared) => owned::list_left_by(&self.plan, prepared),
+            Some(prepared) => {
+                let left = owned::list_left_by(&self.plan, prepared);
+                let described = owned::describe_left(&self.plan, prepared, &left);
+                self.notify.update(&self.plan.name, |status| {
+                    status.notices.leftovers = described
+                });
+                left
+            }
             None => owned::list_left(&self.plan.state),
         };
         if leftovers != self.leftovers {
@@ -486,7 +497,7 @@ impl Run {
         let mut warnings = Vec::new();
         if !self.leftovers.is_empty() {
             warnings.push(format!(
-                "the hook has left {}, which it no longer names; remove that with `absent: true` in `files`",
+                "the hook has left {}, which it no longer names; to remove a path, name it with `absent: true` in `files`",
                 describe_paths(&self.leftovers)
             ));
         }

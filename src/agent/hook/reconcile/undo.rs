@@ -1,6 +1,6 @@
-//! Recognizes an automatic undo in the history. Like a rollback, such an undo removes the files
-//! that the failed change has created, even in a hook without `prune`, and restores those that it
-//! has displaced.
+//! Recognizes an undo in the history. Like a rollback, an automatic undo removes the files that the
+//! failed change has created, even in a hook without `prune`, and restores those that it has
+//! displaced. A manual undo only restores.
 
 use super::plan::StatePlan;
 use super::storage::record::RenderRecord;
@@ -10,6 +10,14 @@ use crate::fleet::history::{HistoryEntry, HistoryQuery};
 use crate::fleet::rollout::order::{OrderQuery, RetirementQuery};
 use crate::fleet::rollout::{AutomaticUndo, ChangeOutcome, KeyScope};
 use crate::fleet::site::layout;
+
+/// A change that has taken an earlier change back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Undo {
+    /// The index from which created and displaced files belong to the undone change.
+    pub(crate) since: u64,
+    pub(crate) is_automatic: bool,
+}
 
 /// Fetches the last recorded change at or below `key`.
 pub(in crate::agent::hook) async fn fetch_last_change(
@@ -26,14 +34,12 @@ pub(in crate::agent::hook) async fn fetch_last_change(
     Ok(Box::pin(client.fetch_history(&query)).await?.changes.pop())
 }
 
-/// Returns the index from which created files belong to the failed change that `undo` reverts.
-///
-/// Returns `None` if `undo` is no automatic undo, or if the keys at `index` do not include it.
-pub(in crate::agent::hook) async fn find_undone_since(
+/// Returns `None` if the change `undo` is no undo, or if the keys at `index` do not include it.
+pub(in crate::agent::hook) async fn find_undo(
     client: &Client,
     undo: &HistoryEntry,
     index: u64,
-) -> Result<Option<u64>, HistoryError> {
+) -> Result<Option<Undo>, HistoryError> {
     let Some(id) = undo.undoes else {
         return Ok(None);
     };
@@ -46,30 +52,33 @@ pub(in crate::agent::hook) async fn find_undone_since(
         ..HistoryQuery::default()
     };
     let changes = Box::pin(client.fetch_history(&query)).await?.changes;
-    let Some(failed) = changes.first() else {
+    let Some(undone) = changes.first() else {
         return Ok(None);
     };
 
     let is_automatic = matches!(
-        failed.outcome,
+        undone.outcome,
         Some(ChangeOutcome::Failed {
             undo: AutomaticUndo::Done,
             ..
         })
     );
-    if failed.id != id || !is_automatic || index <= failed.index {
+    if undone.id != id || index <= undone.index {
         return Ok(None);
     }
-    Ok(Some(changes.get(1).map_or(0, |earlier| earlier.index) + 1))
+    Ok(Some(Undo {
+        since: changes.get(1).map_or(0, |earlier| earlier.index) + 1,
+        is_automatic,
+    }))
 }
 
-/// Returns what [`find_undone_since`] would for the change that has taken a site's service from
+/// Returns what [`find_undo`] would for the change that has taken a site's service from
 /// this host. A member decides, because the host may no longer read the service's history.
-pub(in crate::agent::hook) async fn find_undone_in_site(
+pub(in crate::agent::hook) async fn find_undo_in_site(
     client: &Client,
     site: &str,
     service: &str,
-) -> Result<Option<u64>, RecordError> {
+) -> Result<Option<Undo>, RecordError> {
     let query = OrderQuery {
         hook: service.to_owned(),
         scope: KeyScope {
@@ -81,32 +90,44 @@ pub(in crate::agent::hook) async fn find_undone_in_site(
         retirement: Some(RetirementQuery::default()),
         ..OrderQuery::default()
     };
-    Ok(Box::pin(client.fetch_clearance(&query)).await?.undone_since)
+    let clearance = Box::pin(client.fetch_clearance(&query)).await?;
+
+    let since = clearance.undone_since.or(clearance.manually_undone_since);
+    Ok(since.map(|since| Undo {
+        since,
+        is_automatic: clearance.undone_since.is_some(),
+    }))
 }
 
-/// Returns the index from which a running hook's changes are undone, if the cluster confirms one.
-pub(super) async fn find_for_hook(client: &Client, plan: &StatePlan, index: u64) -> Option<u64> {
+/// Returns the undo that has last changed a running hook, if the cluster confirms one.
+pub(super) async fn find_for_hook(client: &Client, plan: &StatePlan, index: u64) -> Option<Undo> {
     // The undo of an adoption brings a hand-written hook back without touching its keys.
     if plan.hook.site.is_none()
         && let Some(passed) = RenderRecord::peek(&plan.state).hook
         && passed.target.is_some()
         && let Some((site, service)) = layout::parse_hook_key(&passed.key)
     {
-        return find_undone_in_site(client, site, service).await.ok()?;
+        return find_undo_in_site(client, site, service).await.ok()?;
     }
     find_in_keys(client, plan, index).await.ok()?
 }
 
-/// Calls [`find_undone_since`] for the last change of a running hook's keys or definition.
+/// Calls [`find_undo`] for the last change of a running hook's keys or definition.
 async fn find_in_keys(
     client: &Client,
     plan: &StatePlan,
     index: u64,
-) -> Result<Option<u64>, HistoryError> {
-    match fetch_last_of_hook(client, plan).await? {
-        Some(last) => find_undone_since(client, &last, index).await,
-        None => Ok(None),
-    }
+) -> Result<Option<Undo>, HistoryError> {
+    let Some(last) = fetch_last_of_hook(client, plan).await? else {
+        return Ok(None);
+    };
+    let undo = find_undo(client, &last, index).await?;
+
+    // The history lacks the edits of a hook file. A path that leaves such a hook after it has
+    // applied a manual undo is no part of that undo.
+    let is_local_edit =
+        plan.hook.source.is_none() && last.index <= RenderRecord::peek(&plan.state).index;
+    Ok(undo.filter(|undo| undo.is_automatic || !is_local_edit))
 }
 
 /// Fetches the last recorded change of a running hook's keys or definition.

@@ -38,6 +38,7 @@ use super::set::HookSet;
 use super::shutdown::Stage;
 use super::source::Departure;
 use crate::client::Client;
+use crate::fleet::report::Leftover;
 use crate::host::atomic_file::remove_if_exists;
 use crate::util::tick::aligned_interval;
 
@@ -52,11 +53,21 @@ pub(super) struct Removals {
     pending: BTreeMap<String, PendingRemoval>,
     tasks: JoinSet<(String, bool)>,
     host: Rc<RefCell<HostHooks>>,
-    /// A warning for each removed hook that has left files.
-    pub(super) leftovers: Vec<String>,
-    /// The unit that each service of a site has left running, if this process has retired it.
-    pub(super) running_units: BTreeMap<String, String>,
+    pub(super) remains: Remains,
     clock: Interval,
+}
+
+/// What removed hooks have left on this host. All but `warnings` cover only the removals that this
+/// process has finished.
+#[derive(Default)]
+pub(super) struct Remains {
+    /// A warning for each removed hook that has left files.
+    pub(super) warnings: Vec<String>,
+    pub(super) paths: Vec<Leftover>,
+    /// The unit that each service of a site has left running.
+    pub(super) running_units: BTreeMap<String, String>,
+    /// Those of these services that have found their unit stopped and disabled.
+    pub(super) started_by: BTreeSet<String>,
 }
 
 struct PendingRemoval {
@@ -89,18 +100,37 @@ pub(crate) fn list_leftovers(state: &Path) -> Vec<String> {
         if !paths.is_empty() {
             let paths = describe_paths(&paths);
             let remains = match &note.running_unit {
-                Some(unit) => {
-                    format!("{unit} running, with {paths}; stop the unit and remove that")
-                }
-                None => format!("{paths}; remove that"),
+                Some(unit) => format!("{unit} running, with {paths}"),
+                None => paths,
             };
             warnings.push(format!(
-                "the removed {kind} {name} has left {remains}, or keep it by deleting {}",
+                "the removed {kind} {name} has left {remains}; remove what you no longer need, or keep it by deleting {}",
                 to_path(state, &name).display()
             ));
         }
     }
     warnings
+}
+
+impl Remains {
+    fn replace(&mut self, name: &str, note: &Note, paths: Vec<Leftover>) {
+        self.forget(name);
+        self.paths.extend(paths);
+        Leftover::keep_latest(&mut self.paths);
+
+        if let Some(unit) = &note.running_unit {
+            self.running_units.insert(name.to_owned(), unit.clone());
+        }
+        if note.has_started_unit {
+            self.started_by.insert(name.to_owned());
+        }
+    }
+
+    fn forget(&mut self, name: &str) {
+        self.paths.retain(|leftover| leftover.hook != name);
+        self.running_units.remove(name);
+        self.started_by.remove(name);
+    }
 }
 
 impl Removals {
@@ -121,8 +151,10 @@ impl Removals {
             pending: BTreeMap::new(),
             tasks: JoinSet::new(),
             host: Rc::default(),
-            leftovers: list_leftovers(&set.state),
-            running_units: BTreeMap::new(),
+            remains: Remains {
+                warnings: list_leftovers(&set.state),
+                ..Remains::default()
+            },
             clock: aligned_interval(LEFTOVER_INTERVAL),
         }
     }
@@ -143,6 +175,8 @@ impl Removals {
 
     /// Records that a hook starts. Keeps the text of a hook file with `prune`, for its retirement.
     pub(super) fn note_defined(&mut self, name: &str, hook: &Hook) {
+        self.remains.forget(name);
+
         // An event hook has no files, so those of a state hook that it replaces are leftovers.
         if !hook.is_by_state() {
             let was_by_state = self.notify.update(name, |status| status.progress.is_some());
@@ -219,14 +253,14 @@ impl Removals {
             note.missed_reload = last.missed_reload;
             note.site = last.site;
             note.running_unit = last.running_unit;
+            note.has_started_unit = last.has_started_unit;
         }
 
-        self.running_units.remove(name);
-        if let Some(unit) = &note.running_unit {
-            self.running_units.insert(name.to_owned(), unit.clone());
-        }
+        let record = to_record_path(&self.state, name);
+        let paths = owned::list_present(&record);
+        self.remains
+            .replace(name, &note, owned::describe_present(name, &record, &paths));
 
-        let paths = owned::list_present(&to_record_path(&self.state, name));
         let saved = if paths.is_empty() && note.missed_reload.is_none() {
             remove_if_exists(&to_path(&self.state, name))
         } else {
@@ -234,7 +268,7 @@ impl Removals {
         };
         self.warn_if_unsaved(name, saved);
 
-        self.leftovers = list_leftovers(&self.state);
+        self.remains.warnings = list_leftovers(&self.state);
     }
 
     /// Asks the removal of a hook that is defined again to stop. Returns whether there is one.
@@ -306,13 +340,13 @@ impl Removals {
                     }
                     return Ok(());
                 }
-                _ = self.clock.tick(), if !self.leftovers.is_empty() => {}
+                _ = self.clock.tick(), if !self.remains.warnings.is_empty() => {}
                 else => return std::future::pending().await,
             }
 
-            let leftovers = list_leftovers(&self.state);
-            if leftovers != self.leftovers {
-                self.leftovers = leftovers;
+            let warnings = list_leftovers(&self.state);
+            if warnings != self.remains.warnings {
+                self.remains.warnings = warnings;
                 return Ok(());
             }
         }

@@ -39,6 +39,13 @@ pub(super) struct Note {
         skip_serializing_if = "Option::is_none"
     )]
     pub(super) running_unit: Option<String>,
+    /// Whether the service is known to have found that unit stopped and disabled.
+    #[serde(
+        default,
+        rename = "has-started-unit",
+        skip_serializing_if = "std::ops::Not::not"
+    )]
+    pub(super) has_started_unit: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +93,7 @@ impl Note {
             missed_reload: None,
             site: None,
             running_unit: None,
+            has_started_unit: false,
         }
     }
 

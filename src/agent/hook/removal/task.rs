@@ -20,9 +20,10 @@ use crate::agent::hook::PrintLine;
 use crate::agent::hook::event::state::StateError;
 use crate::agent::hook::notify::Notify;
 use crate::agent::hook::plan::{HookPlan, PlanError};
+use crate::agent::hook::reconcile::storage::owned::is_restoring_undo;
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
 use crate::agent::hook::reconcile::{
-    ApplyError, Retirement, fetch_last_change, find_undone_in_site, find_undone_since,
+    ApplyError, Retirement, Undo, fetch_last_change, find_undo, find_undo_in_site,
 };
 use crate::agent::hook::schema::file::{Hook, KeySource};
 use crate::agent::hook::shutdown::Stage;
@@ -231,6 +232,7 @@ impl RemovalTask {
 
         self.note.site = Some(site.to_owned());
         self.note.running_unit = unit.filter(|unit| !self.host.borrow().site_units.contains(unit));
+        self.note.has_started_unit = self.note.running_unit.is_some() && retirement.was_unit_off();
         // Ignore an error, because the retirement is complete, and only a message depends on the note.
         let _ = self.note.save(&self.state, &self.name);
     }
@@ -250,8 +252,8 @@ impl RemovalTask {
         if self.retirement.is_none() {
             self.check_fleet_order().await?;
             if let (Some(site), None) = (self.hook.site_name(), &begun) {
-                let asking = find_undone_in_site(&self.client, site, &self.name);
-                undone_since = asking.await.map_err(RemovalError::Order)?;
+                let asking = find_undo_in_site(&self.client, site, &self.name);
+                undone_since = self.to_undone_since(asking.await.map_err(RemovalError::Order)?);
                 self.note.state = State::retiring(undone_since);
             }
 
@@ -350,13 +352,21 @@ impl RemovalTask {
             return Ok(State::Ended);
         };
 
-        // The undo of a failed change restores the state before it, so older files stay.
-        let undone_since = find_undone_since(&self.client, &removal, self.note.index).await?;
+        // An undo restores the state before the undone change, so older files stay.
+        let undo = find_undo(&self.client, &removal, self.note.index).await?;
+        let undone_since = self.to_undone_since(undo);
         if self.hook.prunes || undone_since.is_some() {
             Ok(State::retiring(undone_since))
         } else {
             Ok(State::Ended)
         }
+    }
+
+    /// Returns the index to which `undo` takes the hook's files back, if it does.
+    fn to_undone_since(&self, undo: Option<Undo>) -> Option<u64> {
+        let state = to_record_path(&self.state, &self.name);
+        let restoring = undo.filter(|undo| is_restoring_undo(*undo, &state, self.hook.prunes, &[]));
+        restoring.map(|undo| undo.since)
     }
 
     /// Fails while a hook on any host comes `after` this one, and has not passed or been retired.

@@ -326,12 +326,8 @@ impl Service {
                 });
             }
         }
-        self.key_hooks.report(
-            &self.notify,
-            is_settled,
-            &self.removals.leftovers,
-            &self.removals.running_units,
-        );
+        self.key_hooks
+            .report(&self.notify, is_settled, &self.removals.remains);
     }
 
     /// Marks the hook `name` as failing, because its definition could not be loaded. Does nothing

@@ -1,11 +1,10 @@
 //! Publishes the status entry `hooks-from`.
 
-use std::collections::BTreeMap;
-
 use super::KeyHooks;
 use super::loader::{Loader, NOT_APPLIED};
 use crate::agent::hook::notify::Notify;
 use crate::agent::hook::reconcile::storage::refusal::Refusal;
+use crate::agent::hook::removal::Remains;
 use crate::agent::hook::schema::directory::HookDirectory;
 use crate::agent::hook::schema::opt_in::OptIn;
 use crate::agent::hook::{hold, status};
@@ -19,8 +18,7 @@ impl KeyHooks {
         &self,
         notify: &Notify,
         is_settled: bool,
-        leftovers: &[String],
-        running_units: &BTreeMap<String, String>,
+        remains: &Remains,
     ) {
         // Do not publish if a local hook is itself named `hooks-from`, because that would overwrite
         // the hook's status. Older releases allowed that name.
@@ -37,7 +35,7 @@ impl KeyHooks {
         let before = notify
             .update(SOURCE_NAME, |status| status.hooks_from.take())
             .unwrap_or_default();
-        let source = self.to_source(&before, is_settled, running_units);
+        let source = self.to_source(&before, is_settled, remains);
         let origins = self.opt_in.clone().list_origins();
         let labels = Vec::from_iter(origins.flat_map(|origin| origin.list_labels()));
 
@@ -60,7 +58,8 @@ impl KeyHooks {
                 status.refused_diff = Refusal::load(&self.site.file).map(|refusal| refusal.diff);
             }
             status.hooks_from = Some(source);
-            status.notices.warnings = leftovers.to_vec();
+            status.notices.leftovers.clone_from(&remains.paths);
+            status.notices.warnings.clone_from(&remains.warnings);
             status.notices.warnings.extend(self.list_site_warnings());
 
             match self.prefixes.find_outage().or(self.site.find_outage()) {
@@ -77,12 +76,7 @@ impl KeyHooks {
         );
     }
 
-    fn to_source(
-        &self,
-        before: &HookSource,
-        is_settled: bool,
-        running_units: &BTreeMap<String, String>,
-    ) -> HookSource {
+    fn to_source(&self, before: &HookSource, is_settled: bool, remains: &Remains) -> HookSource {
         let to_index = |loader: &Loader, reported: u64| {
             if is_settled {
                 loader.index
@@ -98,7 +92,8 @@ impl KeyHooks {
             ),
             fault: self.site.find_fault(),
             refused_diff: None,
-            running_units: running_units.clone(),
+            running_units: remains.running_units.clone(),
+            started_by: remains.started_by.clone(),
         });
 
         let HookPrefixes { api, prefixes } = self.opt_in.prefixes.clone().unwrap_or_default();

@@ -523,9 +523,16 @@ impl Attempt {
             .context
             .iter()
             .find(|(name, _)| *name == "ETCD_CLUSTER_ID");
-        self.record.cluster = cluster
+        let cluster = cluster
             .map(|(_, id)| id.clone())
             .filter(|id| !id.is_empty());
+
+        // In a rebuilt or restored cluster, the unit has run before the change that adds the service.
+        let is_other_cluster = self.record.cluster.is_some() && self.record.cluster != cluster;
+        if is_other_cluster || change.index < self.record.index {
+            self.record.site.was_unit_off = false;
+        }
+        self.record.cluster = cluster;
 
         self.record.index = change.index;
         self.record.tree = change.tree;
@@ -538,7 +545,8 @@ impl Attempt {
         self.save().await?;
 
         let plan = Arc::clone(&self.plan);
-        in_thread(move || OwnedPaths::update(&plan, OwnedPaths::finish).map(drop)).await
+        let record = self.record.clone();
+        in_thread(move || OwnedPaths::update(&plan, |owned| owned.finish(&record)).map(drop)).await
     }
 
     /// Decides which files to back up. Skips a file that was already replaced since the command

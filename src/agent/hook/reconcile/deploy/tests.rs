@@ -22,12 +22,13 @@ use crate::agent::hook::reconcile::rendering::copies::list_wanted;
 use crate::agent::hook::reconcile::storage::backup::{clear_directories, locate_removed};
 use crate::agent::hook::reconcile::storage::good::FileSet;
 use crate::agent::hook::reconcile::storage::owned::{
-    OwnedPaths, Removals, list_left, list_present,
+    OwnedPaths, Removals, describe_present, is_restoring_undo, list_left, list_present,
 };
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
 use crate::agent::hook::reconcile::storage::unchecked::{
     UncheckedFiles, install_all, restore_old_files,
 };
+use crate::agent::hook::reconcile::undo::Undo;
 use crate::host::atomic_file;
 use crate::watched::tree::Tree;
 
@@ -285,7 +286,7 @@ impl Host {
         record.index = self.removals.index;
         record.end_command();
         save(&plan, &record)?;
-        OwnedPaths::update(&plan, OwnedPaths::finish)?;
+        OwnedPaths::update(&plan, |owned| owned.finish(&record))?;
         Ok(())
     }
 
@@ -477,6 +478,122 @@ fn a_file_at_the_path_of_a_reverted_creation_is_foreign() {
         host.change(&to_paths(&["a"]), course).expect("reverted");
         host.plant(&["a"]);
         assert_eq!(host.apply(&[]), to_paths(&["a"]), "{course:?}");
+    }
+}
+
+/// Returns a host whose hook has adopted a file, a link and a directory with a file, and those paths.
+fn adopt() -> (Host, Paths) {
+    let host = Host::new(&["a", "d/", "d/a"]);
+    symlink("a", host.etc("link")).expect("linked");
+    let adopted = host.read();
+    host.change(&adopted, Course::Passes).expect("adopted");
+    (host, adopted)
+}
+
+fn move_everything_aside(host: &Host) {
+    fs::rename(host.etc(""), host.at("aside")).expect("moved");
+    fs::create_dir(host.at("disk/etc")).expect("created");
+}
+
+#[test]
+fn an_adopted_path_stays_adopted_however_it_is_written_again() {
+    for event in [
+        "repair",
+        "restart",
+        "update",
+        "rollback",
+        "lost state",
+        "old release",
+        "rename",
+    ] {
+        let (mut host, mut paths) = adopt();
+        let state = host.plan(&paths).state.clone();
+        move_everything_aside(&host);
+
+        match event {
+            "restart" => host.restart(&paths, Course::Passes).expect("restarted"),
+            "update" => drop(paths.insert("a".into(), (Content::File("new".into()), Some(0o644)))),
+            "rollback" => host
+                .change(&paths, Course::FailsCommand)
+                .expect("rolled back"),
+            "lost state" => fs::remove_file(state).expect("removed"),
+            "old release" => {
+                let record = state.with_extension("paths");
+                let text = fs::read_to_string(&record).expect("read");
+                fs::write(record, text.replace(r#""is_adopted":true,"#, "")).expect("written");
+            }
+            "rename" => host.hook = "other",
+            _ => {}
+        }
+
+        host.change(&paths, Course::Passes).expect("repaired");
+        assert_eq!(host.apply(&[]), paths, "{event}");
+    }
+}
+
+#[test]
+fn a_created_path_stays_created_while_it_is_missing() {
+    let host = Host::new(&[]);
+    let paths = host.apply(&["a", "d/", "d/a"]);
+    move_everything_aside(&host);
+
+    // A change ends before the repair.
+    let plan = host.plan(&paths);
+    let record = RenderRecord::peek(&plan.state);
+    OwnedPaths::update(&plan, |owned| owned.finish(&record)).expect("finished");
+
+    host.change(&paths, Course::Passes).expect("repaired");
+    assert_eq!(host.apply(&[]), Paths::new());
+}
+
+#[test]
+fn a_path_that_was_deleted_after_it_had_left_the_hook_is_created_anew() {
+    let (host, paths) = adopt();
+    host.apply(&[]);
+    move_everything_aside(&host);
+
+    host.change(&paths, Course::Passes).expect("created");
+    assert_eq!(host.apply(&[]), Paths::new());
+}
+
+#[test]
+fn a_manual_undo_restores_unless_a_created_path_stays() {
+    let undo = |since| Undo {
+        since,
+        is_automatic: false,
+    };
+    let (mut host, _) = displace(Course::Passes);
+    let state = host.plan(&Paths::new()).state.clone();
+    assert!(is_restoring_undo(undo(5), &state, false, &[]));
+    assert!(!is_restoring_undo(undo(6), &state, true, &[]));
+
+    host.removals.undone_since = None;
+    host.apply(&["added", "rewritten"]);
+    assert!(is_restoring_undo(undo(5), &state, true, &[]));
+    assert!(!is_restoring_undo(undo(5), &state, false, &[]));
+
+    // No change of a rebuilt cluster has displaced anything.
+    host.removals.cluster = Some(String::from("c2"));
+    host.apply(&["added", "rewritten"]);
+    assert!(!is_restoring_undo(undo(1), &state, true, &[]));
+}
+
+#[test]
+fn each_path_that_is_not_restored_is_described_with_its_original() {
+    let (mut host, _) = displace(Course::Passes);
+    host.removals.undone_since = None;
+    host.apply(&[]);
+
+    let state = host.plan(&Paths::new()).state.clone();
+    let leftovers = describe_present("app", &state, &list_present(&state));
+    assert_eq!(leftovers.len(), 4, "{leftovers:?}");
+    for name in ["linked", "removed", "rewritten"] {
+        let mut leftovers = leftovers.iter();
+        let leftover = leftovers.find(|leftover| Path::new(&leftover.path) == host.etc(name));
+        let copy = leftover
+            .and_then(|leftover| leftover.original.as_ref())
+            .expect("a copy");
+        assert_eq!(fs::read_to_string(copy).expect("saved"), name);
     }
 }
 

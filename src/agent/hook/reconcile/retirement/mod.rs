@@ -132,7 +132,7 @@ impl Retirement {
     pub(in crate::agent::hook) fn leave_paths(&self) -> Result<(), ApplyError> {
         let left = owned::OwnedPaths::update(&self.plan, |paths| {
             paths.begin(&self.plan, &self.attempt.record, &[], &self.target.removals);
-            paths.finish();
+            paths.finish(&self.attempt.record);
         });
         left.map(drop).map_err(ApplyError::Write)
     }

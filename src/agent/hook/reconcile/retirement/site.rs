@@ -13,6 +13,7 @@ use crate::agent::hook::reconcile::storage::owned;
 use crate::agent::hook::reconcile::storage::site::UnitBaseline;
 use crate::agent::hook::schema::site::is_announcer_path;
 use crate::agent::hook::shutdown::Stage;
+use crate::agent::unit::run_systemctl;
 
 /// The time that a restarted unit gets if the health check may not fit its restored files.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,8 +35,20 @@ impl Attempt {
         } else {
             UnitBaseline::Running
         };
+        self.record.site.was_unit_off =
+            baseline == UnitBaseline::Stopped && self.is_unit_off().await?;
         self.record.site.unit_before = Some(baseline);
         self.save().await
+    }
+
+    /// Returns whether the service's unit neither runs, nor is starting, nor would start at boot.
+    async fn is_unit_off(&self) -> Result<bool, ApplyError> {
+        let Some(unit) = self.site_unit() else {
+            return Ok(false);
+        };
+        let is_stopped =
+            has_any_property(unit, &["ActiveState=inactive", "ActiveState=failed"]).await?;
+        Ok(is_stopped && run_systemctl(&["is-enabled", "--", unit]).await.is_none())
     }
 
     /// Returns whether a site's service has a unit that is not running.
@@ -82,12 +95,16 @@ impl Retirement {
         self.attempt.site_unit().cloned()
     }
 
+    pub(in crate::agent::hook) fn was_unit_off(&self) -> bool {
+        self.attempt.record.site.was_unit_off
+    }
+
     /// Returns what the operator can do about a failure that retries alone may not end.
     pub(in crate::agent::hook) fn advise(&self, error: &ApplyError) -> Option<String> {
         let unit = self.attempt.site_unit()?;
         if matches!(error, ApplyError::HookCheck(_)) {
             Some(format!(
-                "`check` fails without the service's files; stop {unit} on this host, or first apply the service with another `check`"
+                "`check` fails without the service's files, and {unit} keeps running; first apply the service with a `check` that passes without them"
             ))
         } else if matches!(error, ApplyError::Verify(..)) {
             Some(format!(

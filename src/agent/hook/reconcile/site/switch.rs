@@ -77,8 +77,8 @@ impl Attempt {
     }
 
     async fn is_last_change_undone(&self, index: u64) -> bool {
-        let undone_since = Box::pin(undo::find_for_hook(&self.client, &self.plan, index)).await;
-        undone_since.is_some_and(|since| since <= self.record.index)
+        let last = Box::pin(undo::find_for_hook(&self.client, &self.plan, index)).await;
+        last.is_some_and(|last| last.is_automatic && last.since <= self.record.index)
     }
 
     async fn reverse_switch(&self, unit: &str, reversal: UnitReversal) -> Result<(), ApplyError> {

@@ -24,21 +24,22 @@ const OLD: &str = ".etcd-old-";
 /// A file on a tmpfs may contain secrets that must stay off the disk. For such a file, returns
 /// `None` if the backup would be on a disk.
 pub(crate) fn locate(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
-    locate_in("backups", plan, dest)
+    locate_in("backups", &plan.state, dest)
 }
 
 /// Returns the path at which `dest` is saved when it is removed. No backup overwrites that copy.
 pub(crate) fn locate_removed(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
-    locate_in("removed", plan, dest)
+    locate_in("removed", &plan.state, dest)
 }
 
-/// Returns the path that keeps what was at `dest` before a hook began to name it.
-pub(crate) fn locate_displaced(plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
-    locate_in("displaced", plan, dest)
+/// Returns the path that keeps what was at `dest` before a hook began to name it. `state` is the
+/// hook's state file.
+pub(crate) fn locate_displaced(state: &Path, dest: &Path) -> Option<PathBuf> {
+    locate_in("displaced", state, dest)
 }
 
-fn locate_in(directory: &str, plan: &StatePlan, dest: &Path) -> Option<PathBuf> {
-    let directory = plan.state.with_file_name(directory);
+fn locate_in(directory: &str, state: &Path, dest: &Path) -> Option<PathBuf> {
+    let directory = state.with_file_name(directory);
     let mut path = directory.join(dest.strip_prefix("/").ok()?);
     path.as_mut_os_string().push("~");
 
@@ -46,7 +47,7 @@ fn locate_in(directory: &str, plan: &StatePlan, dest: &Path) -> Option<PathBuf> 
     let nearest = dest
         .ancestors()
         .find(|above| above.parent().is_some_and(Path::is_dir));
-    (!nearest.is_some_and(is_in_memory) || is_in_memory(&plan.state)).then_some(path)
+    (!nearest.is_some_and(is_in_memory) || is_in_memory(state)).then_some(path)
 }
 
 /// Returns whether the directory of a file is on a tmpfs.
@@ -64,9 +65,9 @@ pub(crate) fn save_removed(plan: &StatePlan, dest: &Path, source: &Path) -> io::
     save_as(locate_removed(plan, dest), source)
 }
 
-/// Saves `source` as what an automatic undo restores at `dest`.
+/// Saves `source` as what an undo restores at `dest`.
 pub(crate) fn save_displaced(plan: &StatePlan, dest: &Path, source: &Path) -> io::Result<()> {
-    save_as(locate_displaced(plan, dest), source)
+    save_as(locate_displaced(&plan.state, dest), source)
 }
 
 fn save_as(path: Option<PathBuf>, source: &Path) -> io::Result<()> {

@@ -29,6 +29,9 @@ pub(crate) struct SiteRecord {
     /// The state of the unit before the service's first change, to which an undo must return.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unit_before: Option<UnitBaseline>,
+    /// Whether the unit is known to have been stopped and disabled before the service's first change.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_unit_off: bool,
     /// The units to which edits have switched the service, and how to reverse each switch.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) reversals: BTreeMap<String, UnitReversal>,
@@ -81,7 +84,7 @@ mod tests {
 
     #[test]
     fn the_stored_form_is_read_and_written_whole() {
-        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","reversals":{"nginx.service":"disable"}}"#;
+        let stored = r#"{"address":"10.0.0.4","acted_at":7,"announcer":{"name":"etcd-announce@p.edge.service","digest":"ab"},"stopped_announcers":["/etc/etcd/announce.d/edge.conf"],"backends":{"shop":{"h2":"10.0.0.2:8000"}},"cluster":"ef","inputs":"cd","owes_reload":true,"unit_before":"healthy","was_unit_off":true,"reversals":{"nginx.service":"disable"}}"#;
         let record: SiteRecord = serde_json::from_str(stored).expect("a record");
         assert_eq!(serde_json::to_string(&record).expect("JSON"), stored);
 

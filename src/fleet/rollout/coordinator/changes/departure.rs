@@ -94,6 +94,12 @@ impl<'a> Departure<'a> {
         None
     }
 
+    /// Returns the first index of a change, if any undo of it has taken the service away.
+    pub(crate) fn find_any_undone_since(&self) -> Option<u64> {
+        let (undo, _) = self.find_move()?;
+        Some(self.history.find_change(undo.undoes?)?.since + 1)
+    }
+
     fn check_new_hosts(&self, keepers: &BTreeSet<String>) -> Option<OrderWait> {
         let Self { site, service, .. } = *self;
         let (KeyChange { since, .. }, new_hosts) = self.find_move()?;
@@ -167,7 +173,7 @@ impl<'a> Departure<'a> {
         });
 
         let reason = format!(
-            "{host} has the last healthy instance of {service}; repair or add an instance, or stop the service on {host}"
+            "{host} has the last healthy instance of {service}; repair or add an instance, or give the service back to {host}"
         );
         Some(to_wait(reason, !may_recover))
     }

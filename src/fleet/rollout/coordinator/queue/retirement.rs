@@ -189,7 +189,7 @@ impl<'a> Queue<'a> {
         }
         Some(format!(
             "{} needs {required} healthy, and has {healthy} on the hosts that keep the hook; \
-             repair or add an instance, or stop the service on {host}",
+             repair or add an instance, or give the hook back to {host}",
             service.name()
         ))
     }

@@ -1,5 +1,5 @@
-//! Keeps the file or link that a hook displaces when it begins to name a path, so that an automatic
-//! undo can restore it. A backup cannot serve for that, because the next rendering overwrites it.
+//! Keeps the file or link that a hook displaces when it begins to name a path, so that an undo
+//! can restore it. A backup cannot serve for that, because the next rendering overwrites it.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -14,6 +14,7 @@ use crate::agent::hook::reconcile::plan::StatePlan;
 use crate::agent::hook::reconcile::storage::backup;
 use crate::agent::hook::reconcile::storage::record::RenderRecord;
 use crate::agent::hook::reconcile::storage::unchecked::locate_old;
+use crate::agent::hook::reconcile::undo::Undo;
 use crate::host::atomic_file::{MODE_BITS, Owner};
 
 /// A displaced file or link that an undo puts back.
@@ -22,6 +23,34 @@ pub(crate) struct Restoration {
     pub(crate) copy: PathBuf,
     /// The digest of what is in its place now.
     replacement: String,
+}
+
+/// Returns whether `undo` takes the paths that `wanted` lacks back to their state before the undone
+/// change. `state` is the hook's state file.
+///
+/// An automatic undo always does. A manual undo does if it has something to restore, but it removes
+/// nothing without `prune`. It then restores nothing beside a path that the undone change has
+/// created, because the original may conflict with that path.
+pub(crate) fn is_restoring_undo(
+    undo: Undo,
+    state: &Path,
+    prunes: bool,
+    wanted: &[Rendered],
+) -> bool {
+    if undo.is_automatic {
+        return true;
+    }
+
+    let mut owned = OwnedPaths::peek(state);
+    for path in wanted {
+        owned.paths.remove(&path.dest);
+    }
+    let mut displaced = owned.paths.values().flat_map(|path| &path.displaced);
+    let has_displaced = displaced.any(|displaced| displaced.index >= undo.since);
+
+    let mut created = owned.list_dropped(wanted).into_iter();
+    let keeps_created = !prunes && created.any(|(_, path)| path.created >= Some(undo.since));
+    has_displaced && !keeps_created
 }
 
 impl Fingerprint {
@@ -112,7 +141,7 @@ impl OwnedPath {
             return None;
         }
 
-        let copy = backup::locate_displaced(plan, dest)?;
+        let copy = backup::locate_displaced(&plan.state, dest)?;
         Some(Restoration {
             original: displaced.read_original(dest, &copy)?,
             copy,
@@ -144,7 +173,7 @@ impl OwnedPaths {
 
             if path.needs_copy(file)
                 && old.symlink_metadata().is_ok()
-                && let Some(copy) = backup::locate_displaced(plan, &file.dest)
+                && let Some(copy) = backup::locate_displaced(&plan.state, &file.dest)
             {
                 let original = backup::save_displaced(plan, &file.dest, &old)
                     .and_then(|()| Fingerprint::read(&copy))

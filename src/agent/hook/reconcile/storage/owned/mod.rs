@@ -2,7 +2,8 @@
 //!
 //! The record is the file `NAME.paths`, beside the state file. A path is recorded before it is
 //! staged, and marked as created before it appears. A path without that mark is never pruned, so
-//! losing the record loses no file.
+//! losing the record loses no file. A path that the hook has adopted never gets the mark, however
+//! often it is missing later.
 
 mod displaced;
 mod listing;
@@ -30,8 +31,10 @@ use crate::agent::hook::reconcile::rendering::copies::list_implied_directories;
 use crate::agent::hook::schema::directory::check_private_file;
 use crate::fleet::rollout::Gap;
 
+pub(crate) use displaced::is_restoring_undo;
 pub(crate) use listing::{
-    depends_on_undo, list_left, list_left_by, list_present, list_prunable, list_restorable,
+    depends_on_undo, describe_left, describe_present, list_left, list_left_by, list_present,
+    list_prunable, list_restorable,
 };
 
 /// The version of the `NAME.paths` file format.
@@ -49,8 +52,8 @@ pub(crate) struct Removals {
     pub(crate) is_partial: bool,
     /// Whether obsolete paths stay for now, because another hook may still refer to them.
     pub(crate) is_deferred: bool,
-    /// The index of a failed change that was undone automatically. The paths that were created
-    /// since then are removed even without `prune`, and those that were displaced are restored.
+    /// The first index of an undone change. The paths that were created since then are removed
+    /// even without `prune`, and those that were displaced are restored.
     pub(crate) undone_since: Option<u64>,
 }
 
@@ -61,6 +64,9 @@ pub(crate) struct OwnedPaths {
     /// The cluster of the last rendering that was staged.
     cluster: Option<String>,
     paths: BTreeMap<PathBuf, OwnedPath>,
+    /// The paths that the hook has displaced and left missing, each with the index of that change.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    unrestored: BTreeMap<PathBuf, u64>,
     /// Whether the hook of a site has used this record last.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_of_site: bool,
@@ -73,6 +79,10 @@ struct OwnedPath {
     resolved: PathBuf,
     /// The store index for which the path was created, or `None` if it existed before.
     created: Option<u64>,
+    /// Whether the path is known to predate the hook. It is decided anew only after the hook has
+    /// stopped naming the path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_adopted: bool,
     /// The Unix time at which the hook began to name the path. Of several hooks, the latest owns it.
     named_at_ms: u64,
     is_directory: bool,
@@ -171,7 +181,7 @@ impl OwnedPaths {
         let mut owned = before.clone();
         edit(&mut owned);
 
-        let is_unused = before.paths.is_empty() && owned.paths.is_empty();
+        let is_unused = before.is_empty() && owned.is_empty();
         if owned != before && !is_unused {
             owned.format = FORMAT;
             owned
@@ -179,6 +189,10 @@ impl OwnedPaths {
                 .map_err(|error| WriteError::new(&path, error))?;
         }
         Ok(owned)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.paths.is_empty() && self.unrestored.is_empty()
     }
 
     fn save(&self, path: &Path) -> io::Result<()> {
@@ -229,6 +243,9 @@ impl OwnedPaths {
         if removals.cluster.is_some() {
             self.cluster.clone_from(&removals.cluster);
         }
+        if has_other_history {
+            self.forget_indexes();
+        }
 
         let named: BTreeSet<&Path> = wanted.iter().map(|path| path.dest.as_path()).collect();
         self.paths.retain(|dest, path| {
@@ -256,20 +273,39 @@ impl OwnedPaths {
         removed
     }
 
+    /// Dates all paths before the first change, so that no undo in another history applies to them.
+    fn forget_indexes(&mut self) {
+        self.unrestored.clear();
+        for path in self.paths.values_mut() {
+            path.created = path.created.and(Some(0));
+            if let Some(displaced) = &mut path.displaced {
+                displaced.index = 0;
+            }
+        }
+    }
+
     fn name(&mut self, plan: &StatePlan, record: &RenderRecord, wanted: &[Rendered]) {
         let now_ms = read_clock_ms();
         let mut neighbors: Option<Neighbors> = None;
 
         for (Rendered { dest, content, .. }, resolved) in wanted.iter().zip(resolve_all(wanted)) {
             let is_directory = *content == Content::Directory;
-            let known = self
-                .paths
-                .remove(dest)
-                .filter(|path| path.resolved == resolved);
+            self.unrestored.remove(dest);
+            let earlier = self.paths.remove(dest);
+
+            // Consult the state file too, because earlier releases have not recorded adoptions.
+            let was_created = earlier.as_ref().is_some_and(|path| path.created.is_some());
+            let was_adopted = earlier
+                .as_ref()
+                .is_some_and(OwnedPath::is_named_and_adopted)
+                || !was_created && was_written(record, dest);
+
+            let known = earlier.filter(|path| path.resolved == resolved);
             let mut path = known.unwrap_or(OwnedPath {
                 state: PathState::Left,
                 resolved,
                 created: None,
+                is_adopted: false,
                 named_at_ms: now_ms,
                 is_directory,
                 changes_kind: false,
@@ -287,15 +323,18 @@ impl OwnedPaths {
                 path.incoming = Some(content.to_digest());
             }
 
+            path.is_adopted = was_adopted || path.is_at(dest);
             if path.state != PathState::Named {
                 path.named_at_ms = now_ms;
-                let may_have_moved = is_takeover && path.created.is_none();
-                if may_have_moved {
-                    neighbors
-                        .get_or_insert_with(|| Neighbors::read(&plan.state))
-                        .hand_over(&mut path);
+                if path.created.is_none() {
+                    let neighbors = neighbors.get_or_insert_with(|| Neighbors::read(&plan.state));
+                    path.is_adopted |= neighbors.have_adopted(&path);
+                    if is_takeover {
+                        neighbors.hand_over(&mut path);
+                    }
                 }
             }
+            path.is_adopted &= path.created.is_none();
 
             path.state = PathState::Named;
             path.changes_kind |= path.is_directory != is_directory;
@@ -304,11 +343,12 @@ impl OwnedPaths {
         }
     }
 
-    /// Marks the paths that `new` is about to create.
+    /// Marks the paths that `new` is about to create. The repair of an adopted path is no creation.
     pub(crate) fn mark_created(&mut self, new: &[NewFile], index: u64) {
         for file in new.iter().filter(|file| file.old_digest.is_none()) {
             if let Some(path) = self.paths.get_mut(&file.dest)
                 && path.state == PathState::Named
+                && !path.is_adopted
             {
                 path.created.get_or_insert(index);
             }
@@ -382,25 +422,22 @@ impl OwnedPaths {
 
     /// Unmarks the paths whose creation was reverted, because a later file there is foreign.
     pub(crate) fn forget_reverted(&mut self, record: &RenderRecord) {
-        let absent = Content::Absent.to_digest();
         for (dest, path) in &mut self.paths {
-            let was_written = record
-                .files
-                .get(dest)
-                .is_some_and(|digest| *digest != absent);
-            if !was_written && path.state != PathState::Removing && !path.is_at(dest) {
+            if !was_written(record, dest) && path.state != PathState::Removing && !path.is_at(dest)
+            {
                 path.created = None;
             }
         }
     }
 
-    /// Records that the change has succeeded.
-    pub(crate) fn finish(&mut self) {
+    /// Records that the change has succeeded, with the files of `record`.
+    pub(crate) fn finish(&mut self, record: &RenderRecord) {
         self.paths.retain(|dest, path| {
             path.changes_kind = false;
             path.incoming = None;
             let exists = path.is_at(dest);
-            if !exists || path.state == PathState::Removing {
+            let awaits_repair = path.state == PathState::Named && was_written(record, dest);
+            if !exists && !awaits_repair || path.state == PathState::Removing {
                 path.created = None;
             }
 
@@ -416,14 +453,23 @@ impl OwnedPaths {
             }
 
             let awaits_restoration = path.state == PathState::Deferred && path.displaced.is_some();
-            path.state == PathState::Named
-                || awaits_restoration
-                || exists && !path.is_restored(dest)
+            if path.state == PathState::Named || awaits_restoration {
+                return true;
+            }
+
+            if !exists && let Some(displaced) = &path.displaced {
+                self.unrestored.insert(dest.clone(), displaced.index);
+            }
+            exists && !path.is_restored(dest)
         });
     }
 }
 
 impl OwnedPath {
+    fn is_named_and_adopted(&self) -> bool {
+        self.state == PathState::Named && self.is_adopted
+    }
+
     /// Returns whether `dest` exists, and no link has redirected it since it was recorded.
     fn is_at(&self, dest: &Path) -> bool {
         dest.symlink_metadata().is_ok() && resolve(dest) == self.resolved
@@ -440,6 +486,12 @@ impl OwnedPath {
             || record.working.contains_key(dest);
         is_takeover_pending && !may_be_written
     }
+}
+
+/// Returns whether the hook's last change has left a file, a link or a directory at `dest`.
+fn was_written(record: &RenderRecord, dest: &Path) -> bool {
+    let digest = record.files.get(dest);
+    digest.is_some_and(|digest| *digest != Content::Absent.to_digest())
 }
 
 fn read_clock_ms() -> u64 {

@@ -57,6 +57,12 @@ impl Neighbors {
                 .is_some_and(|(_, root)| self.paths.contains_key(&root))
     }
 
+    /// Returns whether another hook has adopted `path`, which may be missing while it moves.
+    pub(super) fn have_adopted(&self, path: &OwnedPath) -> bool {
+        let other = self.paths.get(&path.resolved);
+        other.is_some_and(OwnedPath::is_named_and_adopted)
+    }
+
     /// Makes `path` the successor of another hook's record of the same file, if there is one.
     pub(super) fn hand_over(&self, path: &mut OwnedPath) {
         if let Some(other) = self.paths.get(&path.resolved) {

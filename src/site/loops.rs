@@ -22,6 +22,15 @@ const PROVIDED: [&str; 7] = [
     "varargs",
 ];
 
+/// The filters and tests that accept an undefined name, without their spaces.
+const GUARDS: [&str; 5] = [
+    "|default",
+    "|d(",
+    "isdefined",
+    "isnotdefined",
+    "isundefined",
+];
+
 /// Checks a template in `file`. `locate` maps a line of `text`, if one is known, to that of the file.
 pub(super) fn check(
     file: &str,
@@ -47,7 +56,7 @@ pub(super) fn check(
         let is_never_assigned = uses.reads.contains(name);
         let line = if name == ITEM {
             find_free_item(&tags)
-        } else if is_never_assigned && !text.contains(&format!("{name} is defined")) {
+        } else if is_never_assigned && !is_optional(&tags, name) {
             let found = tags.iter().find(|(_, tag)| is_index(tag, name));
             found.map(|(line, _)| *line)
         } else {
@@ -58,8 +67,8 @@ pub(super) fn check(
         }
 
         let message = format!(
-            "{name} is undefined, because a site has no task whose loop would set it, and `default` would hide that; \
-             define it, or write the loop with {{% for {name} in ... %}}"
+            "{name} is undefined, which `default` or `is defined` would hide; define it, \
+             or replace the loop of an Ansible task that sets it with {{% for {name} in ... %}}"
         );
         findings.report(Check::LoopVariable, file, locate(line), message);
     }
@@ -109,17 +118,35 @@ fn reads_item(expression: &str) -> bool {
     })
 }
 
+/// Returns whether a template expects that `name` may be undefined, because it tests the name or gives it a default.
+fn is_optional(tags: &[(usize, &str)], name: &str) -> bool {
+    let mut mentions = tags.iter().flat_map(|(_, tag)| split_at_name(tag, name));
+    mentions.any(|(_, after)| {
+        let after = String::from_iter(after.split_whitespace());
+        GUARDS.iter().any(|guard| after.starts_with(guard))
+    })
+}
+
 /// Returns whether a tag looks something up by `name`, as in `ports[name]` or `ports.get(name)`.
 fn is_index(tag: &str, name: &str) -> bool {
-    let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';
-    tag.match_indices(name).any(|(start, _)| {
-        let before = tag[..start].trim_end();
+    split_at_name(tag, name).any(|(before, _)| {
+        let before = before.trim_end();
         let is_subscript = before
             .strip_suffix('[')
             .is_some_and(|rest| rest.ends_with(is_word) || rest.ends_with([']', ')']));
-        let is_whole_name = !tag[start + name.len()..].starts_with(is_word);
-        is_whole_name && (is_subscript || before.ends_with(".get("))
+        is_subscript || before.ends_with(".get(")
     })
+}
+
+/// Returns the text before and after each occurrence of the whole name in a tag.
+fn split_at_name<'a>(tag: &'a str, name: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+    tag.match_indices(name)
+        .map(move |(start, _)| (&tag[..start], &tag[start + name.len()..]))
+        .filter(|(before, after)| !before.ends_with(is_word) && !after.starts_with(is_word))
+}
+
+fn is_word(letter: char) -> bool {
+    letter.is_alphanumeric() || letter == '_'
 }
 
 /// Lists the expressions and statements of a template, each with its first line.

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use imbl::{OrdMap, OrdSet};
 
 pub(crate) use super::caller::{HostIdentity, KeyId};
+use super::cas::CaRecord;
 use super::{Permissions, Principal};
 use crate::cluster::ClusterVersion;
 use crate::cluster::join_token::{P256Key, ShortId};
@@ -92,6 +93,7 @@ pub(crate) struct Hosts {
     /// The keys of hosts that were revoked and then forgotten. Empty below cluster version 5, as are the used tokens.
     pub(crate) revoked_keys: OrdSet<KeyId>,
     pub(crate) used_tokens: OrdMap<ShortId, UsedToken>,
+    pub(crate) cas: CaRecord,
     by_name: OrdMap<String, Host>,
     /// The host of each key, current or displaced.
     names: OrdMap<KeyId, String>,
@@ -124,6 +126,13 @@ pub(crate) enum HostChange {
     RecordCertificate(KeyId, P256Key, BTreeSet<ShortId>),
     /// Records another token that the worker with this key has shown.
     RecordToken(KeyId, ShortId, UsedToken),
+    /// Records the CAs of a majority of the members, which may drop older ones.
+    RecordCas(Vec<ShortId>),
+    /// Drops CAs in favour of `current`. The hosts that have one of them stay admitted.
+    ReplaceCas {
+        current: ShortId,
+        dropped: BTreeSet<ShortId>,
+    },
 }
 
 /// The reason for refusing a host, or a change of the hosts.
@@ -161,6 +170,12 @@ pub(crate) enum HostRefusal {
         "the dates and lifetimes of enrolments need cluster version 5: upgrade all members, and run etcdctl cluster-version raise"
     )]
     OldVersion,
+    #[error(
+        "replacing the secret needs cluster version 8: upgrade all members, then run etcdctl cluster-version raise"
+    )]
+    NoCaRecord,
+    #[error("the secret was dropped, and never works again: use the current one")]
+    DroppedSecret,
     #[error("the join token {0} was revoked: make another with etcdctl token new")]
     RevokedToken(ShortId),
     #[error(
@@ -254,6 +269,9 @@ impl Hosts {
         terms: Option<&Terms>,
     ) -> Result<(), HostRefusal> {
         check_name(name)?;
+        if self.cas.has_dropped_all(&new.cas) {
+            return Err(HostRefusal::DroppedSecret);
+        }
         match self.find(new.identity.key) {
             Ok((own, _)) if own != name => return Err(HostRefusal::OtherName(own.to_owned())),
             Ok(_) | Err(HostRefusal::UnknownKey) => {}
@@ -390,7 +408,31 @@ impl Hosts {
         cas: &BTreeSet<ShortId>,
     ) -> Result<(), HostRefusal> {
         let name = self.find(key)?.0.to_owned();
-        self.require(&name)?.enrolment.cas.clone_from(cas);
+        // A worker that was absent during a replacement reports only dropped CAs, and must keep its admission.
+        if !self.cas.has_dropped_all(cas) {
+            self.require(&name)?.enrolment.cas.clone_from(cas);
+        }
+        Ok(())
+    }
+
+    /// Carries out [`HostChange::ReplaceCas`].
+    pub(crate) fn replace_cas(
+        &mut self,
+        current: ShortId,
+        dropped: &BTreeSet<ShortId>,
+    ) -> Result<(), HostRefusal> {
+        if self.cas.dropped.contains(&current) || dropped.contains(&current) {
+            return Err(HostRefusal::DroppedSecret);
+        }
+
+        for (name, mut host) in self.by_name.clone() {
+            if !host.enrolment.cas.is_disjoint(dropped) {
+                host.enrolment.cas.insert(current);
+                self.by_name.insert(name, host);
+            }
+        }
+        self.cas.dropped.extend(dropped);
+        self.cas.listed = vec![current];
         Ok(())
     }
 

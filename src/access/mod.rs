@@ -5,6 +5,7 @@
 
 mod author;
 mod caller;
+pub(crate) mod cas;
 mod change;
 mod exposure;
 pub(crate) mod host_variable;

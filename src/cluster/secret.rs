@@ -91,6 +91,16 @@ impl Secret {
         derive(MANAGED_LABEL, &self.0, purpose)
     }
 
+    /// Returns its bytes. Do not log them.
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Returns a MAC in hex, which shows that a holder of this secret has chosen `new` to replace it.
+    pub(crate) fn approve(&self, new: &Self) -> String {
+        hex::encode(&self.derive(&[b"replacement", &new.0[..]].concat()))
+    }
+
     /// Returns whether it may be random. A CA lets everyone test guesses, so a pattern that somebody typed is not enough.
     pub(crate) fn looks_random(&self) -> bool {
         BTreeSet::from(self.0).len() >= Self::BYTES / 2

@@ -34,8 +34,11 @@ impl ClusterVersion {
     /// Queued changes, and the records with which the coordinator decides from evidence, such as remembered followers.
     pub(crate) const V7: Self = Self(7);
 
+    /// The record of the cluster's secrets, by which a dropped secret stays dropped.
+    pub(crate) const V8: Self = Self(8);
+
     /// The highest version that this program supports.
-    pub(crate) const LATEST: Self = Self::V7;
+    pub(crate) const LATEST: Self = Self::V8;
 
     /// Returns the version with this number, if this program supports it.
     pub(crate) fn supported(number: u64) -> Option<Self> {

@@ -16,6 +16,7 @@ use crate::client::{
 };
 use crate::cluster::Address;
 use crate::host::stderr;
+use crate::net::explain::TlsError;
 use crate::net::tls::Connector;
 
 /// A session with the cluster.
@@ -164,6 +165,9 @@ impl Session {
                     if self.lacks_v2(&error).await {
                         exit.message += "\nhint: the server has only the v3 API; use 'etcdctl v3', or for import --api v3";
                     }
+                    if global.site.is_some() && self.has_met_unknown_ca() {
+                        exit.message += "\nhint: if the fleet's secret was replaced, run etcdctl site login --secret-file with the new one, or get a new etcd.ca";
+                    }
                     return Err(exit);
                 }
             };
@@ -172,6 +176,15 @@ impl Session {
             stderr::line(format_args!("Cluster-Peers: {}", urls(&members, " ")));
         }
         Ok(())
+    }
+
+    /// Returns whether an endpoint has shown a certificate from a CA that this session does not trust.
+    fn has_met_unknown_ca(&self) -> bool {
+        let mut failures = self
+            .endpoints()
+            .iter()
+            .map(|member| self.tls().failures.last(member));
+        failures.any(|failure| matches!(failure, Some(TlsError::UnknownCa(_))))
     }
 
     /// Adds the cause to the error for a 401, whose own text is the same for a wrong password and a missing permission.

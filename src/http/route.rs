@@ -340,9 +340,12 @@ impl Route<'_> {
             Self::Transaction | Self::Enrolment | Self::Renewals | Self::OwnRenewal => {
                 (*method == Method::POST, "POST, OPTIONS")
             }
-            Self::Hosts(HostRoute::Revocation(_) | HostRoute::TokenRevocation(_)) => {
-                (*method == Method::PUT, "PUT, OPTIONS")
-            }
+            Self::Hosts(
+                HostRoute::Revocation(_)
+                | HostRoute::TokenRevocation(_)
+                | HostRoute::NextSecret
+                | HostRoute::CurrentSecret,
+            ) => (*method == Method::PUT, "PUT, OPTIONS"),
             Self::Version
             | Self::Monitoring(_)
             | Self::Relay(..)
@@ -354,7 +357,7 @@ impl Route<'_> {
             | Self::LeaderStats
             | Self::MemberLeader
             | Self::Auth(AuthRoute::Users | AuthRoute::Roles)
-            | Self::Hosts(HostRoute::List | HostRoute::Ca)
+            | Self::Hosts(HostRoute::List | HostRoute::Ca | HostRoute::Secrets)
             | Self::Root
             | Self::Console(_)
             | Self::ConsoleStatus

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::AdmissionPolicy;
 use super::client::send_to_leader;
 use super::coordinator_access::CoordinatorAccess;
+use super::replacement::MemberKeyring;
 use super::reports::Reports;
 use super::requests::AdminRequest;
 use crate::cluster::reconfiguration::MemberChange;
@@ -40,6 +41,8 @@ pub struct Administration {
     accepts_proof: bool,
     pub(crate) reports: Arc<Reports>,
     pub(super) coordinator: Arc<CoordinatorAccess>,
+    /// None without `-tls managed`.
+    pub(crate) keyring: Option<MemberKeyring>,
 }
 
 /// The member that carries out a request.
@@ -59,6 +62,7 @@ impl Administration {
             is_etcd3: false,
             accepts_proof: true,
             coordinator: Arc::default(),
+            keyring: None,
         }
     }
 
@@ -70,6 +74,11 @@ impl Administration {
     /// Sets the reports that this member serves.
     pub(crate) fn with_reports(self, reports: Arc<Reports>) -> Self {
         Self { reports, ..self }
+    }
+
+    /// Sets the secrets that this member has with `-tls managed`.
+    pub(crate) fn with_keyring(self, keyring: Option<MemberKeyring>) -> Self {
+        Self { keyring, ..self }
     }
 
     /// Sets the policy by which this member admits hosts.

@@ -14,6 +14,7 @@ use super::coordination::COORDINATE;
 use super::join::Membership;
 use super::presence::{PRESENCE, Presence, PresenceHandler};
 use super::reconfiguration::CHANGE_MEMBER;
+use super::replacement::SECRETS;
 use super::reports::READ_REPORTS;
 use super::requests::{
     AdminRequest, JoinProofs, NO_PROOF, decode_join, decode_tls_mode, encode_response, member_at,
@@ -250,6 +251,9 @@ impl Answers {
         }
         if let [COORDINATE, json @ ..] = &request.body[..] {
             return self.administration.handle_fleet_request(json).await;
+        }
+        if let [SECRETS, content @ ..] = &request.body[..] {
+            return self.administration.handle_secrets(content).await;
         }
         if let [READ_REPORTS, json @ ..] = &request.body[..] {
             return self.administration.reports.respond(json).await;

@@ -67,6 +67,9 @@ pub(crate) struct HostList {
     pub(crate) revoked_tokens: Vec<String>,
     /// None from a member of 0.2.0.
     pub(crate) tokens: Option<Vec<ListedToken>>,
+    /// The ids of the CAs whose secrets were dropped.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) dropped_cas: Vec<String>,
 }
 
 /// An enrolled host.

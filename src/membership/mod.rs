@@ -9,6 +9,7 @@
 //! - [`members_file`]: the members in the data directory, for a member whose log is damaged.
 //! - `probe`: asks an address for its cluster. `static_list`: the dial-back proof. `permit`: joining by a permit.
 //! - `enrolment`: the JSON with which hosts are enrolled and listed. `presence`: their check-ins, on the way to the leader.
+//! - `keyring`: the secrets of a member with managed TLS. `replacement`: how members compare them, and pass on a new one.
 //! - `coordination`: requests about rollouts, drains and reboots, on the way to the leader.
 //! - `coordinator_access`: the leader's handler of those requests, and its reply.
 //! - `reports`: the reports of hosts, and their exchange between members.
@@ -24,12 +25,14 @@ mod coordination;
 pub(crate) mod coordinator_access;
 pub(crate) mod enrolment;
 pub mod join;
+pub(crate) mod keyring;
 mod links;
 pub mod members_file;
 mod permit;
 pub(crate) mod presence;
 pub(crate) mod probe;
 mod reconfiguration;
+pub(crate) mod replacement;
 pub(crate) mod reports;
 pub mod requests;
 pub mod secrets;

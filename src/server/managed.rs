@@ -17,6 +17,7 @@ use crate::cluster::{Address, Refusal};
 use crate::config::{MemberConfig, hostname, roles};
 use crate::host::{Failure, systemd};
 use crate::membership::Secrets;
+use crate::membership::keyring::Keyring;
 use crate::membership::secrets::read_private;
 use crate::net::managed::MemberTls;
 use crate::service::Service;
@@ -35,6 +36,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(super) struct ManagedTls {
     pub(super) tls: Arc<MemberTls>,
+    pub(super) keyring: Arc<Keyring>,
     roles: Arc<BTreeMap<String, Permissions>>,
 }
 
@@ -47,8 +49,8 @@ impl ManagedTls {
         }
 
         let failed = |why: &str| Failure::Options(format!("-tls managed: {why}"));
-        let secrets = secrets.current();
-        if secrets.is_empty() {
+        let configured = secrets.current();
+        if configured.is_empty() {
             return Err(failed(
                 "there is no secret: put one from etcdctl secret new into -peer-secret-file, or the credential etcd.peer-secret",
             ));
@@ -68,8 +70,12 @@ impl ManagedTls {
             .chain(config.allowed_hosts.iter().cloned());
 
         let roles = config.managed.roles_file.as_deref().map(read_roles);
+        let tls = MemberTls::open(configured, hosts).map_err(|error| failed(&error.to_string()))?;
+        let keyring = Keyring::open(tls.clone(), secrets.clone(), &config.data_dir)
+            .map_err(|error| Failure::Directory(error.to_string()))?;
         Ok(Some(Self {
-            tls: MemberTls::open(secrets, hosts).map_err(|error| failed(&error.to_string()))?,
+            tls,
+            keyring: Arc::new(keyring),
             roles: Arc::new(roles.transpose()?.unwrap_or_default()),
         }))
     }
@@ -102,6 +108,10 @@ impl ManagedTls {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }
+
+        // Do this before any client is served, because a restored member may have a dropped secret in its file.
+        // `follow_dropped_secrets` reports a failure to save, and tries again.
+        let _ = service.drop_recorded_secrets().await;
         Ok(())
     }
 

@@ -27,6 +27,7 @@ use crate::host::{Failure, systemd};
 use crate::http::{Endpoint, MemberDescription, Pages, PeerPages, Port, ServerMetrics};
 use crate::membership::members_file::read_own_record;
 use crate::membership::presence::PresenceHandler;
+use crate::membership::replacement::MemberKeyring;
 use crate::membership::reports::Reports;
 use crate::membership::{
     Administration, AdmissionPolicy, Answers, Membership, PeerAccess, keep_members,
@@ -143,7 +144,12 @@ impl Member {
         if let Some(former) = read_own_record(&directory)?.filter(|own| own.name != member.name) {
             reports.forget(&former.name);
         }
+        let keyring = managed.as_ref().map(|managed| MemberKeyring {
+            keyring: managed.keyring.clone(),
+            disk: disk.clone(),
+        });
         let administration = Administration::new(handle.clone(), local.clone())
+            .with_keyring(keyring)
             .with_reports(reports.clone())
             .with_etcd3(config.is_etcd3)
             .with_policy(&policy);
@@ -189,6 +195,8 @@ impl Member {
         let description = describe(config, cluster, &member, access.pages.clone(), stats);
 
         tasks.spawn(service.clone().follow_withdrawals());
+        tasks.spawn(service.clone().follow_dropped_secrets());
+        tasks.spawn(service.clone().record_secrets());
         tasks.spawn(service.clone().keep_evicting());
         tasks.spawn(service.clone().follow_returns(reports));
         tasks.spawn(service.clone().run_coordinator());

@@ -161,13 +161,14 @@ impl Tls {
         let secrets = self.access.secrets.read_again();
         let secrets = secrets.map_err(|error| Failure::Options(error.to_string()))?;
 
-        if let Some(ManagedTls { tls, .. }) = &self.managed {
-            tls.replace(secrets.clone())
-                .map_err(|error| Failure::Options(error.to_string()))?;
+        let is_configured = !prepared.is_empty() || !secrets.is_empty();
+        match &self.managed {
+            Some(ManagedTls { keyring, .. }) => keyring
+                .configure(secrets)
+                .map_err(|error| Failure::Options(error.to_string()))?,
+            None => self.access.secrets.replace(secrets),
         }
 
-        let is_configured = !prepared.is_empty() || !secrets.is_empty();
-        self.access.secrets.replace(secrets);
         prepared.into_iter().for_each(Prepared::apply);
         Ok(is_configured)
     }

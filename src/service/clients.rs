@@ -29,6 +29,9 @@ impl Service {
         self.check_name_is_free(reports, name).await?;
 
         let tls = &self.registrar()?.tls;
+        if tls.cas().is_empty() {
+            return Err(HostRefusal::DroppedSecret.into());
+        }
         let hosts = self.hosts();
         let time = unix_time();
 

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tracing::info;
 
 use super::last_use::Uses;
+use super::vouchers::Grant;
 use super::{Refused, Service, unix_time};
 use crate::access::hosts::{
     Enrolment, HostChange, HostIdentity, HostRefusal, Hosts, KeyId, Terms, TokenValidity, UsedToken,
@@ -143,6 +144,11 @@ pub(crate) enum HostError {
         "access control is disabled, so a member with -tls managed serves no host: run etcdctl auth enable as root on a member"
     )]
     Unprotected,
+    #[error("only a holder of the current secret can replace it")]
+    Unapproved,
+    /// The obstacles to a replacement of the secret.
+    #[error("{0}")]
+    NotReplaceable(String),
     #[error("too many enrolments, or changes of this host; try again")]
     TooFast,
     /// The request lost a race with another update to the list of enrolled hosts.
@@ -217,7 +223,10 @@ impl Service {
 
     /// Returns whether the identity with which the caller connected is still valid.
     pub(crate) fn admits(&self, caller: &Principal) -> bool {
-        self.applied().store.hosts().admits(caller)
+        // A member that has just caught up may have accepted a standby's certificate from a dropped secret.
+        let has_dropped_secret =
+            matches!(caller, Principal::Root) && self.has_only_dropped_secrets();
+        !has_dropped_secret && self.applied().store.hosts().admits(caller)
     }
 
     /// Returns the public keys of this member's CAs, with the current CA first. The list is empty
@@ -382,7 +391,12 @@ impl Service {
             Err(HostError::LacksCa(_) | HostError::Refused(HostRefusal::UnknownKey))
                 if token.is_some() =>
             {
-                return self.enrol(application).await.map(|()| None);
+                let claims = self.verify_join_token(token.as_deref().unwrap_or_default())?;
+                return self.enrol(application, claims.into()).await.map(|()| None);
+            }
+            Err(error @ HostError::Refused(HostRefusal::UnknownKey)) => {
+                let grant = self.redeem_voucher(application).ok_or(error)?;
+                return self.enrol(application, grant).await.map(|()| None);
             }
             Err(error) => {
                 // If the host is refused because access control is off (`Unprotected`), still
@@ -396,7 +410,7 @@ impl Service {
         };
 
         self.registrar()?.note_check_in(*key);
-        if known.cas != *cas {
+        if known.cas != *cas && !self.hosts().cas.has_dropped_all(cas) {
             self.admit_update(Some(*key))?;
             self.commit(&HostChange::Confirm(*key, cas.clone())).await?;
         }
@@ -460,11 +474,14 @@ impl Service {
     /// of `key`, and there is one for each peer secret.
     ///
     /// The proofs let the cluster accept the host even if its stored enrolment lists only obsolete
-    /// CAs, for example after a restore from backup.
+    /// CAs, for example after a restore from backup. A worker whose token is superseded also gets a voucher.
     pub(crate) fn endorse(&self, key: KeyId) -> BTreeSet<String> {
-        self.registrar()
-            .map(|registrar| registrar.tls.endorse(key))
-            .unwrap_or_default()
+        let Ok(registrar) = self.registrar() else {
+            return BTreeSet::new();
+        };
+        let mut endorsements = registrar.tls.endorse(key);
+        endorsements.extend(self.issue_voucher(key));
+        endorsements
     }
 
     /// Validates the join token that an already enrolled host sends when it checks in with the
@@ -484,20 +501,13 @@ impl Service {
         }
     }
 
-    async fn enrol(&self, application: &Application) -> Result<(), HostError> {
-        let Application {
-            key,
-            name,
-            token,
-            cas,
-            ..
-        } = application;
-        let Claims {
-            id,
+    async fn enrol(&self, application: &Application, grant: Grant) -> Result<(), HostError> {
+        let Application { key, name, cas, .. } = application;
+        let Grant {
+            token: id,
             role,
-            ca,
-            expiry,
-        } = self.verify_join_token(token.as_deref().unwrap_or_default())?;
+            validity,
+        } = grant;
 
         // Wait until this member has applied all committed writes, so that its host records are
         // current. Even a leader needs this, because it may have been deposed.
@@ -518,10 +528,7 @@ impl Service {
             replaces,
             terms: self.has_key_details().then(|| Terms {
                 time: unix_time(),
-                token: Some(TokenValidity {
-                    ca: ca.id(),
-                    expiry,
-                }),
+                token: Some(validity),
                 ..Terms::default()
             }),
         };

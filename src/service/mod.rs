@@ -13,6 +13,8 @@
 //! - `templates`: the keys that hold templates, so that `etcdctl apply` can check changes to them.
 //! - `hosts`: enrolment and revocation, with managed TLS.
 //! - `clients`: the certificates of enrolled clients.
+//! - `replacement`: replacing the cluster's secret, and keeping a dropped one out of use.
+//! - `vouchers`: enrolment in a rebuilt cluster, for a worker whose join token is superseded.
 //! - `last_use`: the time at which each enrolled host last used its TLS key.
 //! - `passwords`: hashing, and the cache of verified passwords.
 //! - `records`: the replicated records of rollouts and drains.
@@ -54,6 +56,7 @@ mod reboot_lock;
 mod record_error;
 pub(crate) mod records;
 mod renewals;
+mod replacement;
 mod returns;
 mod rights;
 mod rollout_rights;
@@ -63,6 +66,7 @@ mod sites;
 mod templates;
 mod turn_watch;
 pub(crate) mod v3;
+mod vouchers;
 mod waiting_jobs;
 mod watch;
 

@@ -26,8 +26,8 @@ def rolling_upgrade(run):
     switch(run, second, run.programs)
 
     raised = etcdctl(run, "cluster-version", "raise")
-    assert raised.stdout == "7\n", raised.stderr
-    wait_for(lambda: etcdctl(run, "status").stdout.count(" 7/7") == 3, "all members have version 7")
+    assert raised.stdout == "8\n", raised.stderr
+    wait_for(lambda: etcdctl(run, "status").stdout.count(" 8/8") == 3, "all members have version 8")
     expect_old_program_kept_out(run, third, old)
 
 

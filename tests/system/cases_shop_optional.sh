@@ -140,3 +140,36 @@ END
   host_end h5
   shop_run 'etcdctl host forget h5' >/dev/null
 }
+
+# The fleet's secret is replaced while a worker is off.
+scenario_shop_new_secret() { # optional
+  local host saved=/root/.config/etcdctl/sites/production/fleet.secret
+  shop_make_host h5
+  command install -D -m 600 "$(host_disk h6)/root/.ssh/id_ed25519.pub" "$(host_disk h5)/root/.ssh/authorized_keys"
+  host_boot h5
+  echo '  spare: {hosts: [h5]}' >>"$(shop_path site.yaml)"
+  shop_guide site/join 'h1 h2 h3 h4=h5'
+  within 60 shop_run 'etcdctl host show h5'
+  shop_run "git checkout -q site.yaml; cp $saved ~/old.secret"
+  host_crash h5
+
+  shop_start_load
+  shop_guide fleet/replace 'replace-secret=replace-secret --yes'
+  host_start h5
+  within 120 shop_run 'etcdctl doctor | grep -F "have every CA (1)"'
+
+  # The member's cloud-config and its credential still have the old secret.
+  host_reboot h1
+  within 120 shop_run 'etcdctl doctor | grep -F "all members answer"'
+  for host in h1 h2 h3; do
+    says "$(print_failure 3 shop_run "etcdctl -C https://$(host_address "$host"):4001 site login --secret-file ~/old.secret")" 'this secret was replaced'
+  done
+  says "$(host_run h1 'etcdctl token new --role production.host' | cut -d . -f 3 | cut -c -80)" \
+    "$(shop_run 'etcdctl site user-data h4' | sed -n 's/.*"oxetcd1[.][^.]*[.]//p' | cut -c -80)"
+
+  shop_check_no_outage
+
+  host_end h5
+  shop_run 'etcdctl host forget h5' >/dev/null
+  scenario_shop_rebuild
+}

@@ -1,22 +1,67 @@
 //! The check of `doctor` for managed TLS: who lacks a CA while the secret is replaced, or a role, and whose certificate ends.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 
 use super::expiry;
 use super::finding::{Finding, Level, finding};
-use super::survey::Survey;
+use super::survey::{Answered, Survey};
 use crate::access::ROOT;
+use crate::cluster::Address;
 use crate::ctl::Exit;
 use crate::ctl::security::{host_api, role};
 use crate::ctl::session::Session;
-use crate::membership::enrolment::ListedHost;
+use crate::membership::enrolment::{HostList, ListedHost, ListedToken, TokenState};
 
 const CHECK: &str = "managed TLS";
 
-/// Compares the CAs of the members and of the enrolled hosts. Without managed TLS there is no finding.
+/// Checks the secrets of the members, and the CAs of the enrolled hosts. Without managed TLS there is no finding.
 pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding> {
+    let mut findings = find_dropped_secrets(session, survey).await;
+    let has_dropped = !findings.is_empty();
+
+    let compared = compare_cas(session, survey).await.into_iter();
+    findings.extend(compared.filter(|found| !has_dropped || found.level != Level::Good));
+    findings
+}
+
+/// Names the members that have only a dropped secret. No client can connect to those, so the other members must tell.
+async fn find_dropped_secrets(session: &Session, survey: &Survey) -> Vec<Finding> {
+    // Ask only if a member runs without a CA that works, because the answer waits for members that are down.
+    let is_suspect = |surveyed: &Answered| match &surveyed.answer {
+        Ok(report) => report.metrics.all("oxetcd_ca_info").next().is_none(),
+        Err(_) => {
+            let urls = surveyed.member.client_urls.iter();
+            let mut addresses = urls.flat_map(|url| Address::parse(url));
+            addresses.any(|address| session.tls().failures.last(&address).is_some())
+        }
+    };
+    if !survey.members.iter().any(is_suspect) {
+        return Vec::new();
+    }
+    let Ok(list) = host_api::list_secrets(session).await else {
+        return Vec::new();
+    };
+
+    let advice = "it still votes, so do not remove it: join it again with new user-data, or put the current secret into its file and restart it";
+    let stale = list
+        .members
+        .iter()
+        .filter(|member| member.has_only_dropped());
+    stale
+        .map(|member| {
+            let text = format!(
+                "{}: it runs, but has only a dropped secret, so no other host can connect to it",
+                member.name
+            );
+            finding(Level::Problem, CHECK, text, advice)
+        })
+        .collect()
+}
+
+/// Compares the CAs of the members and of the enrolled hosts.
+async fn compare_cas(session: &Session, survey: &Survey) -> Vec<Finding> {
     let members = survey.members.iter().filter_map(|one| {
         let cas = one.answer.as_ref().ok()?.metrics.all("oxetcd_ca_info");
         let cas: BTreeSet<&str> = cas
@@ -58,7 +103,7 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         "members that lack a secret of the others, or -tls managed",
         "give all members the same secrets, and restart or reload them",
     );
-    let (mut hosts, roles) = match list_hosts_and_roles(session).await {
+    let (list, roles) = match list_hosts_and_roles(session).await {
         Ok(Some(lists)) => lists,
         // As on a worker.
         Ok(None) => {
@@ -79,6 +124,7 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
             return findings;
         }
     };
+    let mut hosts = list.hosts;
     hosts.retain(|host| !host.revoked);
     let expiries = Vec::from_iter(hosts.iter().filter_map(check_expiry));
     hosts.retain(|host| !host.expired);
@@ -114,6 +160,16 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         "clients that have not connected with their renewed files",
         "before you put the new secret first, give each its new etcd.ca and etcd.cert, and let it connect",
     );
+    let trusting = hosts.iter().filter(|host| {
+        let has_dropped_ca = host.cas.iter().any(|ca| list.dropped_cas.contains(ca));
+        has_dropped_ca && !locked_out.contains(&host.name.as_str())
+    });
+    report(
+        Level::Warning,
+        trusting.map(|host| host.name.as_str()).collect(),
+        "hosts that still trust a dropped secret",
+        "start these workers; for other clients, repeat etcdctl host add and give them the new etcd.ca",
+    );
     report(
         Level::Problem,
         locked_out,
@@ -140,7 +196,40 @@ pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding>
         findings.push(finding(Level::Good, CHECK, text, ""));
     }
     findings.extend(expiries);
+    findings.extend(check_tokens(&hosts, &list.tokens.unwrap_or_default()));
     findings
+}
+
+/// Warns of the workers that have shown no valid join token since the secret was replaced.
+fn check_tokens(hosts: &[ListedHost], tokens: &[ListedToken]) -> Option<Finding> {
+    let states: BTreeMap<_, _> = tokens
+        .iter()
+        .map(|token| (&token.id, token.state))
+        .collect();
+    let is_outdated = |host: &&ListedHost| {
+        let shown = host.token.iter().chain(&host.later_tokens);
+        let shown = Vec::from_iter(shown.filter_map(|id| states.get(id)));
+        let has_superseded = shown
+            .iter()
+            .any(|state| matches!(state, TokenState::Superseded));
+        has_superseded && !shown.iter().any(|state| matches!(state, TokenState::Valid))
+    };
+
+    let names = Vec::from_iter(
+        hosts
+            .iter()
+            .filter(is_outdated)
+            .map(|host| host.name.as_str()),
+    );
+    if names.is_empty() {
+        return None;
+    }
+    let text = format!(
+        "workers whose join token is superseded, since its secret was dropped: {}",
+        names.join(", ")
+    );
+    let advice = "their keys stay valid, but a reinstalled host cannot enrol with that token: give them new user-data, or a new token";
+    Some(finding(Level::Warning, CHECK, text, advice))
 }
 
 /// Warns of a client whose lifetime ends soon. That may be intended, so it is never a problem.
@@ -153,11 +242,9 @@ fn check_expiry(host: &ListedHost) -> Option<Finding> {
 }
 
 /// Fetches the enrolled hosts and the names of the roles; none if the caller may not list them.
-async fn list_hosts_and_roles(
-    session: &Session,
-) -> Result<Option<(Vec<ListedHost>, Vec<String>)>, Exit> {
+async fn list_hosts_and_roles(session: &Session) -> Result<Option<(HostList, Vec<String>)>, Exit> {
     let Some(list) = host_api::list_if_allowed(session).await? else {
         return Ok(None);
     };
-    Ok(Some((list.hosts, role::list_names(session).await?)))
+    Ok(Some((list, role::list_names(session).await?)))
 }

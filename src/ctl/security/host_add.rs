@@ -132,6 +132,37 @@ pub(in crate::ctl) async fn add_administrator(
     Ok(name.to_owned())
 }
 
+/// Gives the client whose key is in `directory` the members' present CAs, and keeps its expiry. Returns its name, or none
+/// if `list` has no such client that is still valid.
+pub(in crate::ctl) async fn refresh(
+    session: &Session,
+    list: &HostList,
+    directory: &Path,
+) -> Result<Option<String>, Exit> {
+    let Ok(files @ Files { key: Some(key), .. }) = Files::open(directory) else {
+        return Ok(None);
+    };
+    let is_own = |host: &&ListedHost| is_key_of(host, &key) && !host.revoked && !host.expired;
+    let Some(host) = list.hosts.iter().find(is_own) else {
+        return Ok(None);
+    };
+
+    let client = json!(NewClient {
+        role: host.role.clone(),
+        key: Some(key.to_string()),
+        ttl: None,
+    });
+    let path = format!("hosts/{}", host.name);
+    let issued: Issued =
+        auth::parse(&host_api::send(session, Method::PUT, &path, Some(client)).await?)?;
+
+    if let Some(certificate) = &issued.certificate {
+        files.write(CERTIFICATE, certificate)?;
+    }
+    files.write(CA, &issued.ca)?;
+    Ok(Some(host.name.clone()))
+}
+
 /// Returns the public key for a renewal; none for the one that the cluster has recorded.
 fn choose_key(
     known: &ListedHost,

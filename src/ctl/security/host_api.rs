@@ -8,6 +8,7 @@ use crate::client::Answer;
 use crate::ctl::Exit;
 use crate::ctl::session::Session;
 use crate::membership::enrolment::{HostList, Verdict};
+use crate::membership::replacement::SecretList;
 
 const UNAUTHORIZED: u16 = 401;
 
@@ -22,6 +23,18 @@ pub(in crate::ctl) async fn list_if_allowed(session: &Session) -> Result<Option<
     (answer.status != UNAUTHORIZED)
         .then(|| auth::parse(&expect(answer)?))
         .transpose()
+}
+
+/// Fetches the secrets of all members, by the ids of their CAs.
+pub(in crate::ctl) async fn list_secrets(session: &Session) -> Result<SecretList, Exit> {
+    let answer = auth::request(session, Method::GET, "secrets", None).await?;
+    if answer.status == 404 {
+        return Err(Exit::refused(format!(
+            "{}: replacing the secret needs release 0.6.0 and cluster version 8: upgrade all members, then run etcdctl cluster-version raise",
+            answer.member
+        )));
+    }
+    auth::parse(&expect(answer)?)
 }
 
 /// Fetches whether access control is enabled.

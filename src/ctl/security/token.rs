@@ -15,9 +15,13 @@ use crate::cluster::secret::Secret;
 use crate::config::sources::protection;
 use crate::ctl::{Exit, GlobalOptions, args, session};
 use crate::host::stderr;
+use crate::host::systemd::sandbox::DATA_DIRECTORY;
+use crate::membership::keyring::Keyring;
 use crate::membership::secrets::{self, SecretsError};
 use crate::net::managed::Ca;
 use crate::util::user_file;
+
+const MEMBER_SECRET_FILE: &str = "/etc/credstore/etcd.peer-secret";
 
 const EXAMPLE: &str = "\
 Example: etcdctl token new --secret-file fleet.secret --role worker
@@ -46,7 +50,7 @@ pub(crate) fn command() -> Command {
                         "FILE",
                         "File with the secret of the cluster; its first secret is used.",
                     )
-                    .default_value("/etc/credstore/etcd.peer-secret"),
+                    .default_value(MEMBER_SECRET_FILE),
                     args::seconds("ttl",
                         "Time after which it enrols no more hosts, in seconds or with a unit (default: no limit).",
                     ),
@@ -87,9 +91,15 @@ fn create(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Exit> {
     let (name, permissions) = (role.clone(), Permissions::default());
     let valid = Rules::default().apply(&Change::CreateRole { name, permissions });
     valid.map_err(|refusal| Exit::usage(format!("--role: {refusal}")))?;
-    let secret = read_secret(Path::new(
-        args::text(matches, "secret-file").unwrap_or_default(),
-    ))?;
+
+    let file = args::text(matches, "secret-file").unwrap_or_default();
+    let mut secret = read_secret(Path::new(file))?;
+    if file == MEMBER_SECRET_FILE {
+        // A member's file keeps the old secret after `site replace-secret`.
+        secret = Keyring::find_current(Path::new(DATA_DIRECTORY), secret)
+            .map_err(|error| Exit::usage(format!("{file}: {error}")))?;
+    }
+
     let claims = make_claims(&secret, role, args::read_number(matches, "ttl"))?;
     let token = claims.clone().sign(&secret).to_text();
     let json = json!({ "token": token, "id": claims.id.to_string(), "role": claims.role, "expiry": claims.expiry });

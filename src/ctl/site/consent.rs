@@ -60,6 +60,16 @@ pub(super) async fn ask(site: &str, comparison: &Comparison, output: Output) -> 
     }
     question += &format!("Apply this plan to {site}? [y/N] ");
 
+    if confirm(question).await? {
+        return Ok(());
+    }
+    Err(Exit::refused(
+        "the plan was declined, so nothing was changed",
+    ))
+}
+
+/// Asks a question on the terminal, and returns whether the reply is yes. Fails without a terminal.
+pub(super) async fn confirm(question: String) -> Result<bool, Exit> {
     // Ask on another thread, so that the connections to the cluster are served meanwhile.
     let asked = tokio::task::spawn_blocking(move || read_reply(&question)).await;
     let reply = asked
@@ -68,12 +78,7 @@ pub(super) async fn ask(site: &str, comparison: &Comparison, output: Output) -> 
             Exit::refused(format!("cannot ask on the terminal: {error}; pass --yes"))
         })?;
 
-    if matches!(reply.trim().to_lowercase().as_str(), "y" | "yes") {
-        return Ok(());
-    }
-    Err(Exit::refused(
-        "the plan was declined, so nothing was changed",
-    ))
+    Ok(matches!(reply.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
 /// Asks on the controlling terminal, because stdin may carry the secrets.

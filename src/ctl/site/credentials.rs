@@ -5,16 +5,21 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use clap::{Arg, ArgMatches, ValueHint};
+use x509_parser::pem::Pem;
 
 use crate::cluster::Address;
+use crate::cluster::join_token::P256Key;
 use crate::cluster::secret::Secret;
 use crate::config::TlsFiles;
 use crate::ctl::security::certificates::{CA, CERTIFICATE, KEY};
 use crate::ctl::security::token::read_secret;
 use crate::ctl::{Exit, GlobalOptions, args};
 use crate::host::atomic_file::{self, PRIVATE};
+use crate::host::stderr;
+use crate::net::managed::{Ca, read_public_key};
 use crate::net::tls::Connector;
 use crate::site::{Header, parse_member_address};
+use crate::util::user_file;
 
 /// The directory with this user's credentials for one site.
 pub(super) struct Credentials {
@@ -63,6 +68,7 @@ pub(in crate::ctl) fn connect_options(
     // Drop the user of the host's client configuration, which may belong to another cluster.
     options.credentials = None;
     options.credential_files = None;
+    options.site = Some(header.name.clone());
     Ok(options)
 }
 
@@ -86,7 +92,7 @@ pub(super) fn list_members(header: &Header) -> Result<Vec<Address>, Exit> {
 }
 
 pub(super) fn secret_file_option() -> Arg {
-    let help = "File with the fleet's secret. A copy is kept in ~/.config/etcdctl/sites/NAME/, unless that has one.";
+    let help = "File with the fleet's secret. A copy is kept in ~/.config/etcdctl/sites/NAME/; only site login replaces that copy.";
     args::option("secret-file", "FILE", help).value_hint(ValueHint::FilePath)
 }
 
@@ -121,6 +127,34 @@ impl Credentials {
         self.directory.join("fleet.secret")
     }
 
+    /// Returns the file that has the new secret until its replacement is complete.
+    pub(super) fn pending_path(&self) -> PathBuf {
+        self.directory.join("fleet.secret.new")
+    }
+
+    /// Returns the credentials of this user's other sites.
+    pub(super) fn list_others(&self) -> Vec<Self> {
+        let entries = self
+            .directory
+            .parent()
+            .and_then(|sites| sites.read_dir().ok());
+        let directories = entries
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path());
+        let others = directories.filter(|directory| *directory != self.directory);
+        others.map(|directory| Self { directory }).collect()
+    }
+
+    /// Returns the keys of the CAs that the members had at the last login; none before the first one.
+    pub(super) fn read_cas(&self) -> Option<Vec<P256Key>> {
+        let text = user_file::read(&self.directory.join(CA), user_file::SIZE_MAX).ok()?;
+        let certificates = Pem::iter_from_buffer(text.as_bytes()).map_while(Result::ok);
+        let keys = certificates.filter_map(|pem| read_public_key(&pem.contents.into()));
+        Some(keys.collect())
+    }
+
     pub(super) fn read_saved_secret(&self) -> Result<Option<Secret>, Exit> {
         let path = self.secret_path();
         if !path.exists() {
@@ -148,15 +182,44 @@ impl Credentials {
         if path.exists() {
             return Ok(());
         }
+        self.write_secret(&path, secret)
+    }
 
+    /// Saves a secret that the members have accepted. A differing one stays under another name, because it may be the only
+    /// copy for another cluster.
+    pub(super) fn replace_secret(&self, secret: &Secret) -> Result<(), Exit> {
+        let path = self.secret_path();
+        let Some(old) = self.read_saved_secret()?.filter(|saved| saved != secret) else {
+            return self.keep_secret(secret);
+        };
+
+        let aside = path.with_extension(format!("secret.old-{}", derive_ca(&old)?.id()));
+        self.write_secret(&aside, &old)?;
+        self.write_secret(&path, secret)?;
+        stderr::line(format_args!(
+            "{} had another secret, which is now in {}",
+            path.display(),
+            aside.display()
+        ));
+        Ok(())
+    }
+
+    /// Writes a secret durably to a file in the directory.
+    pub(super) fn write_secret(&self, path: &Path, secret: &Secret) -> Result<(), Exit> {
         let text = format!("{}\n", secret.to_hex());
         let created = DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(&self.directory);
-        let written = created.and_then(|()| atomic_file::write(&path, text.as_bytes(), PRIVATE));
+        let written = created.and_then(|()| atomic_file::write(path, text.as_bytes(), PRIVATE));
         written
             .map(drop)
             .map_err(|error| Exit::usage(format!("cannot write {}: {error}", path.display())))
     }
+}
+
+/// Returns the public key of a secret's CA.
+pub(super) fn derive_ca(secret: &Secret) -> Result<P256Key, Exit> {
+    let ca = Ca::derive(secret).map_err(|error| Exit::usage(error.to_string()))?;
+    Ok(ca.key)
 }

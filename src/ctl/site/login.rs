@@ -1,8 +1,5 @@
 //! `etcdctl site login`: exchanges the fleet's secret for an administrator's certificate.
-//!
-//! The client derives a member's certificate from the secret, as a standby does. The secret itself is never sent.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::{ArgMatches, Command};
@@ -10,7 +7,8 @@ use hyper::Method;
 use nix::unistd::{User, gethostname, getuid};
 use serde_json::json;
 
-use super::credentials::{Credentials, secret_file_option, with_members};
+use super::credentials::{Credentials, secret_file_option};
+use super::holder::{Holder, Standing, refuse_secret};
 use super::locate::require_site;
 use super::user_data::list_roles;
 use crate::access::hosts::check_name;
@@ -18,7 +16,6 @@ use crate::ctl::security::{auth, host_add, role};
 use crate::ctl::session::{self, Session};
 use crate::ctl::{Exit, GlobalOptions, args};
 use crate::host::stderr;
-use crate::net::managed::MemberTls;
 use crate::site::{Header, read_header};
 
 const LIFETIME_DAYS: u64 = 90;
@@ -50,12 +47,11 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     check_name(given_name.unwrap_or(&default_name))
         .map_err(|refusal| Exit::usage(format!("--name: {refusal}")))?;
 
-    let tls = MemberTls::open(vec![secret.clone()], Vec::new())
-        .map_err(|error| Exit::usage(error.to_string()))?;
     session::block_on(global.total_timeout, async {
-        let session = open_as_standby(global, &header, &tls)?;
-        prepare_cluster(&session, &header, &tls).await?;
-        credentials.keep_secret(&secret)?;
+        let holder = Holder::open(global, &header, &secret)?;
+        prepare_cluster(&holder, &header, &credentials).await?;
+        credentials.replace_secret(&secret)?;
+        let session = holder.session;
 
         let directory = &credentials.directory;
         let ttl = LIFETIME_DAYS * 24 * 3600;
@@ -70,41 +66,18 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     })
 }
 
-fn open_as_standby(
-    global: &GlobalOptions,
-    header: &Header,
-    tls: &MemberTls,
-) -> Result<Session, Exit> {
-    let mut options = with_members(global, header)?;
-    options.tls = tls.connector.clone();
-    options.credentials = None;
-    options.credential_files = None;
-
-    // Always use TLS over the network, because only the handshake proves that the returned CA is the fleet's.
-    for member in &mut options.members {
-        member.tls |= !member.is_socket();
-    }
-
-    let mut session = Session::new(&options);
-    let client = session::client(&options, options.members.clone());
-    session.client = Arc::new(client.with_patience(true).with_host_rights());
-    Ok(session)
-}
-
 /// Waits until the cluster has formed, and creates the site's missing roles.
-async fn prepare_cluster(session: &Session, header: &Header, tls: &MemberTls) -> Result<(), Exit> {
+async fn prepare_cluster(
+    holder: &Holder,
+    header: &Header,
+    credentials: &Credentials,
+) -> Result<(), Exit> {
     let deadline = Instant::now() + FORMING_TIMEOUT;
     let mut is_first = true;
 
-    while let Err(mut exit) = create_roles(session, header).await {
-        if session
-            .endpoints()
-            .iter()
-            .all(|member| tls.is_foreign(member))
-        {
-            return Err(Exit::unauthenticated(
-                "the members have another secret, or no managed TLS: check `members`, or give their secret with --secret-file",
-            ));
+    while let Err(mut exit) = create_roles(&holder.session, header).await {
+        if let standing @ (Standing::Dropped | Standing::Foreign) = holder.ask_members().await {
+            return Err(refuse_secret(standing, credentials));
         }
         if Instant::now() >= deadline {
             exit.message += "\nhint: check the addresses in `members`, and systemctl status etcd on each member";

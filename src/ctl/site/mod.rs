@@ -3,6 +3,7 @@
 //! - `locate` finds the site of a command, and `credentials` connects to its cluster.
 //! - `input` reads the site and its secrets, `comparison` plans against the cluster, and `print` formats the plan.
 //! - `consent` and `commit` guard an apply, and `results` and `adoption` report it.
+//! - `holder` connects with the fleet's secret, and `trusted` lists the hosts that outlast its replacement.
 //! - `health` checks the services after an apply.
 
 mod adoption;
@@ -14,6 +15,7 @@ mod credentials;
 mod diff;
 mod failure;
 mod health;
+mod holder;
 pub(super) mod init;
 mod input;
 mod locate;
@@ -23,9 +25,11 @@ pub(super) mod plan;
 mod print;
 mod probe;
 pub(super) mod render;
+mod replace_secret;
 mod results;
 pub(super) mod select;
 pub(super) mod status;
+mod trusted;
 mod user_data;
 mod waits;
 
@@ -41,6 +45,7 @@ pub(crate) fn command() -> Command {
         .subcommands([
             user_data::command(),
             login::command(),
+            replace_secret::command(),
             diff::command(),
             probe::command(),
         ])
@@ -50,8 +55,11 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
     match matches.subcommand() {
         Some(("user-data", inner)) => user_data::run(global, inner),
         Some(("login", inner)) => login::run(global, inner),
+        Some(("replace-secret", inner)) => replace_secret::run(global, inner),
         Some(("diff", inner)) => diff::run(global, inner),
         Some(("probe", inner)) => probe::run(global, inner),
-        Some(_) | None => Err(Exit::usage("site: expected user-data, login or diff")),
+        Some(_) | None => Err(Exit::usage(
+            "site: expected user-data, login, replace-secret or diff",
+        )),
     }
 }

@@ -6,6 +6,7 @@ use clap::{Arg, ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::credentials::{Credentials, list_members, secret_file_option};
+use super::holder::check_is_current;
 use super::locate::require_site;
 use crate::access::Permissions;
 use crate::cluster::Address;
@@ -64,6 +65,7 @@ pub(crate) fn run(global: &GlobalOptions, matches: &ArgMatches) -> Result<(), Ex
             args::text(matches, "host").unwrap_or_default(),
         )?,
     };
+    check_is_current(global, matches, &header, &secret)?;
     credentials.keep_secret(&secret)?;
 
     let text = config.format();

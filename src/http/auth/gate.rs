@@ -82,7 +82,8 @@ pub(in crate::http) async fn admit(
         refusal,
         ..ListenerOptions::default()
     };
-    *endpoint = restrict(endpoint.clone(), key);
+    let is_retired = certificate.is_some_and(|own| tls.is_retired(own));
+    *endpoint = restrict(endpoint.clone(), key, is_retired);
     None
 }
 
@@ -94,8 +95,9 @@ fn wait_for_withdrawal(
     Box::pin(async move { service.wait_for_withdrawal(is_admitted).await })
 }
 
-/// Returns an endpoint that has only enrolment, and one request for each connection of HTTP/1.
-fn restrict(endpoint: Endpoint, key: Option<KeyId>) -> Endpoint {
+/// Returns an endpoint that has only enrolment, and one request for each connection of HTTP/1. The holder of a retired
+/// secret is only told that it was dropped.
+fn restrict(endpoint: Endpoint, key: Option<KeyId>, is_retired: bool) -> Endpoint {
     let mut policy = endpoint.policy().clone();
     policy.limits.read = STRANGER_TIMEOUT;
     policy.limits.value_bytes = STRANGER_BODY_BYTES_MAX;
@@ -104,7 +106,11 @@ fn restrict(endpoint: Endpoint, key: Option<KeyId>) -> Endpoint {
         Arc::new(move |source, request| {
             let endpoint = endpoint.clone();
             Box::pin(async move {
-                let mut reply = respond(&endpoint, key, source, request).await;
+                let mut reply = if is_retired {
+                    reply::dropped_secret()
+                } else {
+                    respond(&endpoint, key, source, request).await
+                };
                 if request.version() != Version::HTTP_2 {
                     let close = HeaderValue::from_static("close");
                     reply.headers_mut().insert(CONNECTION, close);

@@ -94,6 +94,7 @@ pub(in crate::http) fn refused_host(error: &HostError) -> Reply {
         E::NameInUse(_)
         | E::Overtaken(_)
         | E::Unprotected
+        | E::NotReplaceable(_)
         | E::ValidToken(..)
         | E::RevocationNotKept(_)
         | E::Refused(
@@ -104,11 +105,14 @@ pub(in crate::http) fn refused_host(error: &HostError) -> Reply {
             | R::NameTaken(_)
             | R::TooMany
             | R::TooManyRevokedKeys
-            | R::OldVersion,
+            | R::OldVersion
+            | R::NoCaRecord
+            | R::DroppedSecret,
         ) => StatusCode::CONFLICT,
         E::ForeignToken
         | E::ExpiredToken(_)
         | E::RootToken
+        | E::Unapproved
         | E::LacksCa(_)
         | E::Expired(_)
         | E::Refused(
@@ -120,6 +124,11 @@ pub(in crate::http) fn refused_host(error: &HostError) -> Reply {
         ..Verdict::default()
     };
     whole(status, JSON, json::encode(&verdict))
+}
+
+/// Refuses a caller whose certificate was made from a dropped secret.
+pub(in crate::http) fn dropped_secret() -> Reply {
+    message(StatusCode::GONE, HostRefusal::DroppedSecret)
 }
 
 /// Refuses a request that this caller may not make, whatever its credentials are.

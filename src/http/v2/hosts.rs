@@ -8,7 +8,7 @@ use hyper::{Method, Request};
 use serde::Serialize;
 use tracing::info;
 
-use super::json;
+use super::{json, secrets};
 use crate::access::Author;
 use crate::access::hosts::{HostChange, HostRefusal, Hosts, KeyId};
 use crate::cluster::join_token::{P256Key, ShortId};
@@ -45,6 +45,12 @@ pub(crate) enum HostRoute<'a> {
     Revocation(&'a str),
     /// The revocation of the token with this id.
     TokenRevocation(ShortId),
+    /// The secrets of the members.
+    Secrets,
+    /// The secret that all members are to accept beside theirs.
+    NextSecret,
+    /// The only secret that members are to accept.
+    CurrentSecret,
 }
 
 impl<'a> HostRoute<'a> {
@@ -53,6 +59,9 @@ impl<'a> HostRoute<'a> {
         let parts: Vec<&str> = path.strip_prefix("/v2/")?.splitn(4, '/').collect();
         match parts[..] {
             ["hosts"] | ["hosts", ""] => Some(Self::List),
+            ["secrets"] => Some(Self::Secrets),
+            ["secrets", "next"] => Some(Self::NextSecret),
+            ["secrets", "current"] => Some(Self::CurrentSecret),
             ["ca"] => Some(Self::Ca),
             ["hosts", name] => Some(Self::Host(name)),
             ["hosts", name, "revoked"] => Some(Self::Revocation(name)),
@@ -73,6 +82,9 @@ pub(crate) async fn handle(
     let change = match route {
         HostRoute::List => return list(api).await,
         HostRoute::Ca => return export_cas(api),
+        HostRoute::Secrets => return secrets::list(api).await,
+        HostRoute::NextSecret => return secrets::add(api, body).await,
+        HostRoute::CurrentSecret => return secrets::make_current(api, body).await,
         HostRoute::Host(name) if method == Method::PUT => return add_client(api, name, body).await,
         HostRoute::Host(name) => {
             let is_forced = query
@@ -99,7 +111,12 @@ pub(crate) async fn handle(
             }
         }
         HostRoute::TokenRevocation(id) => info!(token = %id, "join token revoked"),
-        HostRoute::List | HostRoute::Ca | HostRoute::Host(_) => {}
+        HostRoute::List
+        | HostRoute::Ca
+        | HostRoute::Host(_)
+        | HostRoute::Secrets
+        | HostRoute::NextSecret
+        | HostRoute::CurrentSecret => {}
     }
     reply::done()
 }
@@ -245,6 +262,7 @@ async fn list(api: &ApiState) -> Reply {
     respond(&HostList {
         hosts: listed.collect(),
         tokens: Some(list_tokens(api, hosts.clone())),
+        dropped_cas: hosts.cas.dropped.iter().map(ShortId::to_string).collect(),
         revoked_tokens: hosts
             .revoked_tokens
             .iter()
@@ -276,7 +294,7 @@ fn list_tokens(api: &ApiState, mut hosts: Hosts) -> Vec<ListedToken> {
     listed.collect()
 }
 
-fn respond(value: &impl Serialize) -> Reply {
+pub(super) fn respond(value: &impl Serialize) -> Reply {
     let mut json = json::encode(value);
     json.extend_from_slice(b"\n");
     reply::json(json)

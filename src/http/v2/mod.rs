@@ -19,6 +19,7 @@ pub(super) mod nodes;
 pub mod params;
 pub(super) mod records;
 pub(super) mod renewals;
+mod secrets;
 pub(super) mod sites;
 pub(super) mod stats;
 pub(super) mod transaction;

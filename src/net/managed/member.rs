@@ -2,6 +2,9 @@
 //!
 //! While a secret is replaced, a member has a certificate from each CA. The CAs do not sign each other: that certificate would
 //! be public, and would let the holder of the old secret pass under the new CA for ever.
+//!
+//! After `site replace-secret`, a member keeps a certificate from the dropped CA, and shows it to a worker that asks for that
+//! CA alone. The worker can then fetch the new CA. No certificate or token of a dropped CA is accepted.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -11,11 +14,12 @@ use std::sync::{Arc, PoisonError, RwLock};
 use data_encoding::HEXLOWER;
 use memchr::memmem;
 use ring::digest::{SHA256, digest};
+use ring::rand::{SystemRandom, generate};
 use tokio_rustls::rustls::crypto::CryptoProvider;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use tokio_rustls::rustls::sign::CertifiedKey;
-use tokio_rustls::rustls::{ServerConfig, SupportedProtocolVersion};
+use tokio_rustls::rustls::{DistinguishedName, ServerConfig, SupportedProtocolVersion};
 
 use super::ca::{Ca, HostKey};
 use super::verify::{AnyKey, Members};
@@ -45,6 +49,13 @@ pub(crate) struct MemberTls {
 struct Keys {
     secrets: Vec<Secret>,
     cas: Vec<Ca>,
+    current: Issued,
+    /// The certificates from dropped secrets.
+    retired: Issued,
+}
+
+/// This member's certificate from each of some CAs, and the verifier of those CAs' members.
+struct Issued {
     certificates: Vec<Arc<CertifiedKey>>,
     members: Arc<Members>,
 }
@@ -61,16 +72,22 @@ impl MemberTls {
         hosts.dedup();
         let connector = Connector::default();
         Ok(Arc::new(Self {
-            current: RwLock::new(Keys::derive(secrets, &hosts, &connector)?),
+            current: RwLock::new(Keys::derive(secrets, &[], &hosts, &connector)?),
             replacements: AtomicU64::default(),
             hosts,
             connector,
         }))
     }
 
-    /// Uses these secrets for new connections. After an error the old ones stay.
-    pub(crate) fn replace(&self, secrets: Vec<Secret>) -> Result<(), Error> {
-        let keys = Keys::derive(secrets, &self.hosts, &self.connector)?;
+    /// Returns the error for a secret that somebody has typed.
+    pub(crate) fn refuse_pattern() -> Error {
+        Error::library("the secret is not random: make one with etcdctl secret new")
+    }
+
+    /// Uses these secrets for new connections; without any, no connection succeeds. `retired` are dropped secrets. After an
+    /// error the old ones stay.
+    pub(crate) fn replace(&self, secrets: Vec<Secret>, retired: &[Secret]) -> Result<(), Error> {
+        let keys = Keys::derive(secrets, retired, &self.hosts, &self.connector)?;
         *self.current.write().unwrap_or_else(PoisonError::into_inner) = keys;
         self.replacements.fetch_add(1, Ordering::Release);
         Ok(())
@@ -96,7 +113,32 @@ impl MemberTls {
 
     /// Returns whether a certificate is that of a holder of one of the secrets.
     pub(crate) fn is_member(&self, certificate: &CertificateDer<'_>) -> bool {
-        self.keys().members.include(certificate)
+        self.keys().current.members.include(certificate)
+    }
+
+    /// Returns whether a certificate is that of a holder of a retired secret.
+    pub(crate) fn is_retired(&self, certificate: &CertificateDer<'_>) -> bool {
+        self.keys().retired.members.include(certificate)
+    }
+
+    /// Returns whether `approval` shows that a holder of one of the secrets has chosen the secret `new`.
+    pub(crate) fn has_approved(&self, new: &Secret, approval: &str) -> bool {
+        let keys = self.keys();
+        let mut secrets = keys.secrets.iter();
+        secrets.any(|secret| is_same_mac(secret.approve(new).as_bytes(), approval.as_bytes()))
+    }
+
+    /// Returns the current secret's MAC of `claims`, for the worker with this key and name.
+    pub(crate) fn vouch(&self, key: KeyId, name: &str, claims: &str) -> Option<String> {
+        Some(vouch(self.keys().secrets.first()?, key, name, claims))
+    }
+
+    /// Returns whether `mac` is a result of [`MemberTls::vouch`] with one of the secrets.
+    pub(crate) fn has_vouched(&self, key: KeyId, name: &str, claims: &str, mac: &str) -> bool {
+        let keys = self.keys();
+        let mut secrets = keys.secrets.iter();
+        secrets
+            .any(|secret| is_same_mac(vouch(secret, key, name, claims).as_bytes(), mac.as_bytes()))
     }
 
     /// Returns whether the last handshake with `server` has shown that it holds none of the secrets.
@@ -122,7 +164,9 @@ impl MemberTls {
             .secrets
             .iter()
             .map(|secret| endorse(secret, KeyId::from(key)));
-        keys.cas[0].issue_to_client(name, key, expiry, uris)
+        let ca = keys.cas.first();
+        let ca = ca.ok_or_else(|| Error::library("this member has only a dropped secret"))?;
+        ca.issue_to_client(name, key, expiry, uris)
     }
 
     /// Returns the endorsement of a key by each secret.
@@ -142,9 +186,7 @@ impl MemberTls {
             let expected = endorse(secret, key);
             let starts = memmem::find_iter(shown, ENDORSEMENT_PREFIX);
             let mut found = starts.filter_map(|start| shown[start..].get(..expected.len()));
-            // Comparing digests does not show by its time how much of a guess is right.
-            let wanted = digest(&SHA256, expected.as_bytes());
-            found.any(|one| digest(&SHA256, one).as_ref() == wanted.as_ref())
+            found.any(|mac| is_same_mac(mac, expected.as_bytes()))
         };
         let all = keys.secrets.iter().zip(&keys.cas);
         all.filter(|&(secret, _)| is_endorsed(secret))
@@ -183,47 +225,81 @@ fn endorse(secret: &Secret, key: KeyId) -> String {
     format!("{ENDORSEMENT_PREFIX}{}", HEXLOWER.encode(&mac[..16]))
 }
 
+/// Returns a MAC of a voucher, in hex. A name has no space, so no two inputs give the same message.
+fn vouch(secret: &Secret, key: KeyId, name: &str, claims: &str) -> String {
+    let message = format!("voucher {} {name} {claims}", key.to_hex());
+    HEXLOWER.encode(&secret.derive(message.as_bytes()))
+}
+
+/// Compares two MACs by their digests, so that the time does not show how much of a guess is right.
+fn is_same_mac(left: &[u8], right: &[u8]) -> bool {
+    digest(&SHA256, left).as_ref() == digest(&SHA256, right).as_ref()
+}
+
 impl Keys {
     /// Derives the keys, and has `connector` use them.
     fn derive(
         secrets: Vec<Secret>,
+        retired: &[Secret],
         hosts: &[String],
         connector: &Connector,
     ) -> Result<Arc<Self>, Error> {
-        if secrets.is_empty() || !secrets.iter().all(Secret::looks_random) {
-            return Err(Error::library(
-                "the secret is not random: make one with etcdctl secret new",
-            ));
+        if !secrets.iter().all(Secret::looks_random) {
+            return Err(MemberTls::refuse_pattern());
         }
         let key = HostKey::generate()?;
-        let cas = secrets
-            .iter()
-            .map(Ca::derive)
-            .collect::<Result<Vec<_>, _>>()?;
-        let certificates = cas.iter().map(|ca| ca.issue_to_member(&key, hosts));
-        let certificates = certificates.collect::<Result<Vec<_>, _>>()?;
-        let keys: Vec<_> = cas.iter().map(|ca| ca.key).collect();
-        let members = Members::new(&keys, FOREIGN_SERVER);
-        connector.use_managed(certificates[0].clone(), members.clone())?;
+        let issue = |cas: &[Ca]| Issued::new(cas, &key, hosts);
+        let cas = derive_cas(&secrets)?;
+
+        let (current, retired) = if cas.is_empty() {
+            // Show a certificate that nobody trusts, so that clients and workers turn to another member.
+            let unknown = generate(&SystemRandom::new()).map_err(Error::library)?;
+            let unknown = Ca::derive(&Secret::new(unknown.expose()))?;
+            (issue(&[unknown])?, issue(&[])?)
+        } else {
+            (issue(&cas)?, issue(&derive_cas(retired)?)?)
+        };
+
+        connector.use_managed(current.certificates[0].clone(), current.members.clone())?;
         Ok(Arc::new(Self {
             secrets,
             cas,
-            certificates,
-            members,
+            current,
+            retired,
         }))
+    }
+}
+
+fn derive_cas(secrets: &[Secret]) -> Result<Vec<Ca>, Error> {
+    secrets.iter().map(Ca::derive).collect()
+}
+
+impl Issued {
+    fn new(cas: &[Ca], key: &HostKey, hosts: &[String]) -> Result<Self, Error> {
+        let certificates = cas.iter().map(|ca| ca.issue_to_member(key, hosts));
+        let keys = Vec::from_iter(cas.iter().map(|ca| ca.key));
+        Ok(Self {
+            certificates: certificates.collect::<Result<_, _>>()?,
+            members: Members::new(&keys, FOREIGN_SERVER),
+        })
+    }
+
+    /// Returns the first certificate from one of the CAs with these names.
+    fn find(&self, wanted: &[DistinguishedName]) -> Option<&Arc<CertifiedKey>> {
+        let mut names = self.members.names.iter();
+        let index = names.position(|name| wanted.iter().any(|ca| ca.as_ref() == name.as_ref()))?;
+        self.certificates.get(index)
     }
 }
 
 impl ResolvesServerCert for MemberTls {
     /// Chooses the first certificate from a CA that the client names (RFC 8446, 4.2.4), or else the first.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let (keys, wanted) = (
-            self.keys(),
-            hello.certificate_authorities().unwrap_or_default(),
-        );
-        let mut names = keys.members.names.iter();
-        let chosen = names.position(|name| wanted.iter().any(|one| one.as_ref() == name.as_ref()));
-        keys.certificates.get(chosen.unwrap_or(0)).cloned()
+        let keys = self.keys();
+        let wanted = hello.certificate_authorities().unwrap_or_default();
+
+        let named = keys.current.find(wanted).or(keys.retired.find(wanted));
+        named.or(keys.current.certificates.first()).cloned()
     }
 }
 

@@ -30,6 +30,11 @@ impl Store {
             _ if self.version < ClusterVersion::V5 && change.needs_version_5() => {
                 return Err(HostRefusal::OldVersion);
             }
+            HostChange::RecordCas(_) | HostChange::ReplaceCas { .. }
+                if self.version < ClusterVersion::V8 =>
+            {
+                return Err(HostRefusal::NoCaRecord);
+            }
             HostChange::Secure(_) if self.is_secured() => {}
             HostChange::Secure(roles) => self.secure(roles),
             _ if !self.hosts.is_managed => return Err(HostRefusal::NotManaged),
@@ -65,6 +70,10 @@ impl Store {
             HostChange::RevokeToken(id) => self.hosts.revoke_token(*id)?,
             HostChange::RecordToken(key, id, token) => {
                 self.hosts.record_later_token(*key, *id, token)?;
+            }
+            HostChange::RecordCas(cas) => self.hosts.cas.record(cas),
+            HostChange::ReplaceCas { current, dropped } => {
+                self.hosts.replace_cas(*current, dropped)?;
             }
             HostChange::RecordUse(uses) => self.hosts.record_use(uses),
             HostChange::RecordCertificate(key, public_key, cas) => {

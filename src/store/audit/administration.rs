@@ -268,6 +268,17 @@ impl Store {
                 let (name, _) = self.hosts.find(*key).ok()?;
                 AdminAction::new("token use", &format!("{id} by {name}")).into_routine()
             }
+            HostChange::RecordCas(cas) => {
+                let dropped = self.hosts.cas.list_superseded(cas);
+                if dropped.is_empty() {
+                    return None;
+                }
+                let ids = Vec::from_iter(dropped.iter().map(ToString::to_string));
+                AdminAction::new("secret drop", &format!("CA {}", ids.join(", ")))
+            }
+            HostChange::ReplaceCas { current, .. } => {
+                AdminAction::new("secret replace", &format!("new CA {current}"))
+            }
             HostChange::Secure(_)
             | HostChange::Confirm(..)
             | HostChange::RecordUse(_)

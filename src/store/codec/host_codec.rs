@@ -28,6 +28,8 @@ mod kind {
     pub(super) const RECORD_USE: u8 = 8;
     pub(super) const RECORD_CERTIFICATE: u8 = 9;
     pub(super) const RECORD_TOKEN: u8 = 10;
+    pub(super) const RECORD_CAS: u8 = 11;
+    pub(super) const REPLACE_CAS: u8 = 12;
 }
 
 /// Encodes a change to the enrolled hosts as the body of a Raft log entry.
@@ -93,6 +95,15 @@ pub(crate) fn encode_host_change(change: &HostChange) -> Bytes {
             out.extend(key.0);
             put_used_token(out, *id, token);
         }
+        HostChange::RecordCas(cas) => {
+            out.push(kind::RECORD_CAS);
+            put_ids(out, cas.iter());
+        }
+        HostChange::ReplaceCas { current, dropped } => {
+            out.push(kind::REPLACE_CAS);
+            out.extend(current.0);
+            put_ids(out, dropped.iter());
+        }
     }
 
     body.into()
@@ -138,6 +149,11 @@ pub(super) fn decode_host_change(fields: &[u8]) -> Result<HostChange, Malformed>
             let (id, token) = used_token(reader)?;
             HostChange::RecordToken(key, id, token)
         }
+        kind::RECORD_CAS => HostChange::RecordCas(unsorted_ids(reader)?),
+        kind::REPLACE_CAS => HostChange::ReplaceCas {
+            current: id(reader)?,
+            dropped: ids(reader)?,
+        },
         _ => return Err(Malformed("unknown kind of change of hosts")),
     };
 
@@ -167,6 +183,10 @@ pub(crate) fn put_hosts(out: &mut Vec<u8>, hosts: &Hosts, version: ClusterVersio
         for (id, token) in &hosts.used_tokens {
             put_used_token(out, *id, token);
         }
+    }
+    if version >= ClusterVersion::V8 {
+        put_ids(out, hosts.cas.listed.iter());
+        put_ids(out, hosts.cas.dropped.iter());
     }
 }
 
@@ -203,6 +223,10 @@ pub(crate) fn hosts(reader: &mut Reader<'_>, version: ClusterVersion) -> Result<
         hosts.used_tokens = sorted(reader, used_token, |(id, _)| *id)?
             .into_iter()
             .collect();
+    }
+    if version >= ClusterVersion::V8 {
+        hosts.cas.listed = unsorted_ids(reader)?;
+        hosts.cas.dropped = ids(reader)?;
     }
     Ok(hosts)
 }
@@ -294,6 +318,10 @@ fn put_ids<'a>(out: &mut Vec<u8>, ids: impl ExactSizeIterator<Item = &'a ShortId
 
 fn ids(reader: &mut Reader<'_>) -> Result<BTreeSet<ShortId>, Malformed> {
     Ok(sorted(reader, id, |id| *id)?.into_iter().collect())
+}
+
+fn unsorted_ids(reader: &mut Reader<'_>) -> Result<Vec<ShortId>, Malformed> {
+    (0..reader.length()?).map(|_| id(reader)).collect()
 }
 
 /// Decodes a list whose items must be in strictly ascending order.

@@ -1,5 +1,6 @@
 //! Files of the data directory whose content is opaque here; each is read and replaced as a whole.
 
+use crate::wal::disk::real_disk::RealDisk;
 use crate::wal::disk::replace::replace;
 use crate::wal::disk::{Disk, read_file, remove_if_there};
 use crate::wal::error::StorageError;
@@ -19,7 +20,7 @@ pub enum Note {
 }
 
 /// All files, and the names under which they are written.
-pub(crate) const NOTE_FILES: [&str; 12] = [
+pub(crate) const NOTE_FILES: [&str; 14] = [
     "standby",
     "standby.tmp",
     "members",
@@ -32,7 +33,30 @@ pub(crate) const NOTE_FILES: [&str; 12] = [
     STATUSES_FILE_NEXT,
     INITIAL_CLUSTER_FILE,
     INITIAL_CLUSTER_FILE_NEXT,
+    SECRETS_FILE,
+    SECRETS_FILE_NEXT,
 ];
+
+/// The secrets that a member was sent and those that were dropped, and the name under which they are written.
+const SECRETS_FILE: &str = "secrets";
+const SECRETS_FILE_NEXT: &str = "secrets.tmp";
+
+impl RealDisk {
+    /// Reads the record of the secrets; none if there is none.
+    pub(crate) fn load_secrets(&self) -> Result<Option<Vec<u8>>, StorageError> {
+        read_file(self, SECRETS_FILE, BYTES_MAX).map_err(StorageError::io(
+            self,
+            "read",
+            SECRETS_FILE,
+        ))
+    }
+
+    /// Replaces that record durably.
+    pub(crate) fn save_secrets(&self, bytes: &[u8]) -> Result<(), StorageError> {
+        let replaced = replace(self, SECRETS_FILE, SECRETS_FILE_NEXT, bytes);
+        replaced.map_err(StorageError::io(self, "write", SECRETS_FILE))
+    }
+}
 
 /// The state of a host in a restore on several hosts, and the name under which it is written.
 pub(crate) const INITIAL_CLUSTER_FILE: &str = "initial-cluster";

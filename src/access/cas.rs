@@ -1,0 +1,52 @@
+//! The replicated record of the cluster's secrets. It names each secret by the public id of its CA.
+
+use std::collections::BTreeSet;
+
+use crate::cluster::join_token::ShortId;
+
+/// The CAs of the secrets that the members use, and of those that they have dropped. Empty below cluster version 8.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CaRecord {
+    /// The CAs that a majority of the members last had, the oldest first.
+    pub(crate) listed: Vec<ShortId>,
+    /// The CAs whose secrets no member may accept again.
+    pub(crate) dropped: BTreeSet<ShortId>,
+}
+
+impl CaRecord {
+    /// Returns whether these are the listed CAs, in any order.
+    pub(crate) fn lists(&self, cas: &[ShortId]) -> bool {
+        BTreeSet::from_iter(cas) == BTreeSet::from_iter(&self.listed)
+    }
+
+    /// Returns whether there are CAs in `cas`, and all of them are dropped.
+    pub(crate) fn has_dropped_all<'a>(&self, cas: impl IntoIterator<Item = &'a ShortId>) -> bool {
+        let mut cas = cas.into_iter().peekable();
+        cas.peek().is_some() && cas.all(|ca| self.dropped.contains(ca))
+    }
+
+    /// Returns the CAs that are dropped if the members now have `cas`.
+    ///
+    /// A secret is dropped only in favour of a newer one that was listed beside it. So an operator can take back a new
+    /// secret, and can correct a file that has an unrelated secret by mistake.
+    pub(crate) fn list_superseded(&self, cas: &[ShortId]) -> Vec<ShortId> {
+        let newest_kept = self.listed.iter().rposition(|ca| cas.contains(ca));
+        let older = self.listed.iter().take(newest_kept.unwrap_or(0));
+        older.filter(|ca| !cas.contains(ca)).copied().collect()
+    }
+
+    /// Records that a majority of the members has `cas`.
+    pub(crate) fn record(&mut self, cas: &[ShortId]) {
+        if self.has_dropped_all(cas) {
+            return;
+        }
+
+        self.dropped.extend(self.list_superseded(cas));
+        self.listed.retain(|ca| cas.contains(ca));
+        for ca in cas {
+            if !self.listed.contains(ca) && !self.dropped.contains(ca) {
+                self.listed.push(*ca);
+            }
+        }
+    }
+}

@@ -230,7 +230,7 @@ def test_the_three_steps_drop_the_secret_for_a_member_that_missed_them(site_of_t
         stale.wait_until_served()
         assert "the members have another secret" in check_login_is_refused(site, stale, old_file)
         for findings in site.attempt("doctor").stdout, site.member.diagnose(), stale.diagnose():
-            assert f"n3: it runs, but {DROPPED}" in findings
+            assert f"n3: it runs, but {DROPPED}" in findings and "start its etcd" not in findings
         assert f"n3: it {DROPPED}" in site.ctl(*REPLACE, status=REFUSED)
         stale.stop()
 

@@ -6,9 +6,8 @@ use jiff::Timestamp;
 
 use super::expiry;
 use super::finding::{Finding, Level, finding};
-use super::survey::{Answered, Survey};
+use super::survey::Survey;
 use crate::access::ROOT;
-use crate::cluster::Address;
 use crate::ctl::Exit;
 use crate::ctl::security::{host_api, role};
 use crate::ctl::session::Session;
@@ -16,52 +15,8 @@ use crate::membership::enrolment::{HostList, ListedHost, ListedToken, TokenState
 
 const CHECK: &str = "managed TLS";
 
-/// Checks the secrets of the members, and the CAs of the enrolled hosts. Without managed TLS there is no finding.
+/// Compares the CAs of the members and of the enrolled hosts. Without managed TLS there is no finding.
 pub(super) async fn diagnose(session: &Session, survey: &Survey) -> Vec<Finding> {
-    let mut findings = find_dropped_secrets(session, survey).await;
-    let has_dropped = !findings.is_empty();
-
-    let compared = compare_cas(session, survey).await.into_iter();
-    findings.extend(compared.filter(|found| !has_dropped || found.level != Level::Good));
-    findings
-}
-
-/// Names the members that have only a dropped secret. No client can connect to those, so the other members must tell.
-async fn find_dropped_secrets(session: &Session, survey: &Survey) -> Vec<Finding> {
-    // Ask only if a member runs without a CA that works, because the answer waits for members that are down.
-    let is_suspect = |surveyed: &Answered| match &surveyed.answer {
-        Ok(report) => report.metrics.all("oxetcd_ca_info").next().is_none(),
-        Err(_) => {
-            let urls = surveyed.member.client_urls.iter();
-            let mut addresses = urls.flat_map(|url| Address::parse(url));
-            addresses.any(|address| session.tls().failures.last(&address).is_some())
-        }
-    };
-    if !survey.members.iter().any(is_suspect) {
-        return Vec::new();
-    }
-    let Ok(list) = host_api::list_secrets(session).await else {
-        return Vec::new();
-    };
-
-    let advice = "it still votes, so do not remove it: join it again with new user-data, or put the current secret into its file and restart it";
-    let stale = list
-        .members
-        .iter()
-        .filter(|member| member.has_only_dropped());
-    stale
-        .map(|member| {
-            let text = format!(
-                "{}: it runs, but has only a dropped secret, so no other host can connect to it",
-                member.name
-            );
-            finding(Level::Problem, CHECK, text, advice)
-        })
-        .collect()
-}
-
-/// Compares the CAs of the members and of the enrolled hosts.
-async fn compare_cas(session: &Session, survey: &Survey) -> Vec<Finding> {
     let members = survey.members.iter().filter_map(|one| {
         let cas = one.answer.as_ref().ok()?.metrics.all("oxetcd_ca_info");
         let cas: BTreeSet<&str> = cas

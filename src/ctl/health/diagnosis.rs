@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::expiry;
 use super::finding::{Finding, Level, finding};
 use super::metrics::Metrics;
-use super::survey::{Answered, Report, Route};
+use super::survey::{Absence, Answered, Report, Route};
 use crate::cluster::ClusterVersion;
 use crate::ctl::terminal::table::format_bytes;
 use crate::host::memory_limit::largest_quota;
@@ -110,6 +110,8 @@ fn unreachable(answered: &[Answered], has_quorum: bool) -> Finding {
     } else {
         let advice = if answered.iter().any(expiry::is_cause) {
             "renew the expired certificates, and remove no member: it may be running"
+        } else if answered.iter().any(has_dropped_secret) {
+            "remove no member for a dropped secret: join it again with new user-data, or put the current secret into its file and restart it"
         } else if has_quorum && silent.len() * 2 >= answered.len() {
             "some of them are running: check the connection from here, and remove no member before that"
         } else {
@@ -117,6 +119,10 @@ fn unreachable(answered: &[Answered], has_quorum: bool) -> Finding {
         };
         finding(Level::Problem, "members", silent.join("; "), advice)
     }
+}
+
+fn has_dropped_secret(surveyed: &Answered) -> bool {
+    matches!(surveyed.answer, Err(Absence::DroppedSecret))
 }
 
 /// Checks how many members the cluster can lose.
@@ -141,7 +147,7 @@ fn quorum(answered: &[Answered], members: &[Member<'_>], has_quorum: bool) -> Fi
         counted(voters, "member", "members")
     );
     let is_expired = answered.iter().any(expiry::is_cause);
-    if has_quorum && (living < needed || is_expired) {
+    if has_quorum && (living < needed || is_expired || answered.iter().any(has_dropped_secret)) {
         let text = format!(
             "the leader has a quorum, but only {living} of {voters} members can be checked from here"
         );

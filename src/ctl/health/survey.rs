@@ -12,6 +12,7 @@ use super::metrics::Metrics;
 use crate::client::{Answer, Client, Request};
 use crate::cluster::Address;
 use crate::ctl::members::{self, Member};
+use crate::ctl::security::host_api;
 use crate::ctl::session::Session;
 use crate::ctl::{Exit, PORT};
 use crate::membership::status::MemberStatus;
@@ -70,6 +71,9 @@ pub(crate) enum Absence {
     /// Another cluster responds at its address.
     #[error("{0}")]
     Foreign(String),
+    /// It takes part in Raft, but no TLS connection to it succeeds.
+    #[error("it runs, but has only a dropped secret, so no other host can connect to it")]
+    DroppedSecret,
     /// The server responds, and does not have the endpoint.
     #[error("it has no {0}: not a member of oxetcd")]
     Unsupported(String),
@@ -92,6 +96,7 @@ impl Absence {
     pub(crate) fn state(&self) -> &'static str {
         match self {
             Self::Foreign(_) => "other cluster",
+            Self::DroppedSecret => "dropped secret",
             Self::Unreachable(_) | Self::Expired(..) | Self::Unsupported(_) => "no answer",
         }
     }
@@ -113,7 +118,10 @@ impl Survey {
             let answer = ask(session, &member).await;
             Answered { member, answer }
         });
-        let (members, mut conflicts) = tokio::join!(join_all(asked), foreign_endpoints(session));
+        let (mut members, mut conflicts) =
+            tokio::join!(join_all(asked), foreign_endpoints(session));
+        mark_dropped_secrets(session, &mut members).await;
+
         for one in &members {
             if let Err(Absence::Foreign(text)) = &one.answer
                 && !conflicts.contains(text)
@@ -136,6 +144,40 @@ impl Answered {
             }
             Err(absence) if absence.is_absent() => Err(absence.clone()),
             _ => direct(session, &self.member, path).await,
+        }
+    }
+}
+
+/// Marks the members that have only a dropped secret. No client can connect to those, so the other members must tell.
+async fn mark_dropped_secrets(session: &Session, members: &mut [Answered]) {
+    // Ask only if a member runs without a CA that works, because the answer waits for members that are down.
+    let is_suspect = |surveyed: &Answered| match &surveyed.answer {
+        Ok(report) => report.metrics.all("oxetcd_ca_info").next().is_none(),
+        Err(_) => {
+            let urls = surveyed.member.client_urls.iter();
+            let mut addresses = urls.flat_map(|url| Address::parse(url));
+            addresses.any(|address| session.tls().failures.last(&address).is_some())
+        }
+    };
+    let has_tls = |surveyed: &&Answered| {
+        let mut urls = surveyed.member.client_urls.iter();
+        urls.any(|url| url.starts_with("https:"))
+    };
+    if !members.iter().filter(has_tls).any(is_suspect) {
+        return;
+    }
+    let Ok(list) = host_api::list_secrets(session).await else {
+        return;
+    };
+
+    for stale in list
+        .members
+        .iter()
+        .filter(|member| member.has_only_dropped())
+    {
+        let is_stale = |surveyed: &&mut Answered| is_same_id(&surveyed.member.id, &stale.id);
+        if let Some(surveyed) = members.iter_mut().find(is_stale) {
+            surveyed.answer = Err(Absence::DroppedSecret);
         }
     }
 }

@@ -50,3 +50,33 @@ impl CaRecord {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn to_ids(letters: &str) -> Vec<ShortId> {
+        letters.bytes().map(|byte| ShortId([byte; 8])).collect()
+    }
+
+    #[test]
+    fn only_a_newer_secret_that_was_listed_beside_it_drops_a_secret() {
+        for (steps, listed, dropped) in [
+            ("a ab ba b", "b", "a"),
+            ("a ba b", "b", "a"),
+            ("a ab abc c", "c", "ab"),
+            ("a ab ba a", "a", ""),
+            ("a x a", "a", ""),
+            ("a x xy y", "y", "x"),
+            ("a ab b a", "b", "a"),
+            ("a ab b ab", "b", "a"),
+        ] {
+            let mut record = CaRecord::default();
+            for cas in steps.split(' ') {
+                record.record(&to_ids(cas));
+            }
+            assert_eq!(record.listed, to_ids(listed), "{steps}");
+            assert_eq!(Vec::from_iter(record.dropped), to_ids(dropped), "{steps}");
+        }
+    }
+}

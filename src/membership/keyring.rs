@@ -299,3 +299,121 @@ impl Entry {
 fn to_entries(secrets: Vec<Secret>) -> Result<Vec<Entry>, tls::Error> {
     secrets.into_iter().map(Entry::new).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    /// Returns a secret that looks random, for each letter.
+    fn to_secrets(letters: &str) -> Vec<Secret> {
+        let count_from = |letter: u8| {
+            let bytes: Vec<u8> = (letter..letter + 32).collect();
+            Secret::new(bytes.try_into().expect("32 bytes"))
+        };
+        letters.bytes().map(count_from).collect()
+    }
+
+    fn to_cas(letters: &str) -> BTreeSet<ShortId> {
+        let entries = to_entries(to_secrets(letters)).expect("valid secrets");
+        entries.iter().map(|entry| entry.ca).collect()
+    }
+
+    fn start(data_dir: &Path, file: &str) -> Keyring {
+        let secrets = Secrets::default();
+        secrets.replace(to_secrets(file));
+        let tls = MemberTls::open(to_secrets(file), []).expect("valid secrets");
+        Keyring::open(tls, secrets, data_dir).expect("a valid directory")
+    }
+
+    fn add(keyring: &Keyring, letter: &str, data_dir: &Path) -> Result<(), KeyringError> {
+        keyring.add(to_secrets(letter).remove(0), &RealDisk::new(data_dir))
+    }
+
+    fn drop_secrets(keyring: &Keyring, letters: &str, data_dir: &Path) {
+        let dropped = keyring.drop_secrets(&to_cas(letters), &RealDisk::new(data_dir));
+        dropped.expect("the disk works");
+    }
+
+    #[test]
+    fn a_replaced_secret_in_the_file_stands_for_its_successor() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let directory = folder.path();
+        let check = |file: &str, expected: &str| {
+            let usable = start(directory, file).secrets.current();
+            assert!(usable == to_secrets(expected), "{file} gives {expected}");
+        };
+
+        let keyring = start(directory, "a");
+        for _ in 0..2 {
+            add(&keyring, "b", directory).expect("a new secret");
+            check("a", "ab");
+        }
+        check("b", "b");
+
+        drop_secrets(&keyring, "a", directory);
+        assert!(keyring.secrets.current() == to_secrets("b"));
+        for (file, expected) in [
+            ("a", "b"),
+            ("ab", "b"),
+            ("ax", "bx"),
+            ("xa", "xb"),
+            ("x", "x"),
+        ] {
+            check(file, expected);
+        }
+
+        assert!(matches!(
+            add(&keyring, "a", directory),
+            Err(KeyringError::Dropped)
+        ));
+        add(&keyring, "c", directory).expect("a new secret");
+        drop_secrets(&keyring, "ab", directory);
+        for file in ["a", "b", "c"] {
+            check(file, "c");
+        }
+    }
+
+    #[test]
+    fn a_host_with_only_a_dropped_secret_accepts_nobody() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let keyring = start(folder.path(), "b");
+        drop_secrets(&keyring, "a", folder.path());
+        assert!(matches!(
+            keyring.configure(to_secrets("a")),
+            Err(KeyringError::Dropped)
+        ));
+        assert!(keyring.secrets.current() == to_secrets("b"));
+
+        let restarted = start(folder.path(), "a");
+        assert!(restarted.tls.cas().is_empty());
+        let proofs = restarted.secrets.current();
+        assert!(proofs.len() == 1 && proofs != to_secrets("a"));
+        restarted
+            .configure(to_secrets("b"))
+            .expect("the current secret");
+        assert_eq!(restarted.tls.cas().len(), 1);
+    }
+
+    #[test]
+    fn the_stored_file_opens_and_a_damaged_one_is_refused() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let stored = include_str!("../../tests/data/cluster-version-8/secrets");
+        let find_current = |text: &str| {
+            fs::write(folder.path().join("secrets"), text).expect("written");
+            Keyring::find_current(folder.path(), Secret::new([5; 32]))
+        };
+
+        assert!(find_current(stored).expect("a valid file") == to_secrets("b")[0]);
+        for damaged in [
+            &stored[..40],
+            &stored.replace("\"format\":1", "\"format\":2"),
+        ] {
+            assert!(matches!(
+                find_current(damaged),
+                Err(KeyringError::Damaged(_))
+            ));
+        }
+    }
+}

@@ -246,6 +246,58 @@ fn hosts_are_in_the_hash_and_keep_their_bytes() {
     check_bytes(ClusterVersion::V5, &changes, expected);
 }
 
+/// The hosts of `enrol` have the CA 9.
+fn changes_of_version_8() -> [HostChange; 3] {
+    let [first, second, third] = [9, 2, 3].map(|byte| ShortId([byte; 8]));
+    [
+        enrol("w1", 1, "a", None),
+        HostChange::RecordCas(vec![first, second]),
+        HostChange::ReplaceCas {
+            current: third,
+            dropped: [first, second].into(),
+        },
+    ]
+}
+
+#[test]
+fn the_record_of_cas_needs_version_8_and_keeps_its_bytes() {
+    let changes = changes_of_version_8();
+    let mut old = secured_at(ClusterVersion::V7, &[]);
+    for change in &changes[1..] {
+        assert_eq!(old.change_hosts(change), Err(HostRefusal::NoCaRecord));
+    }
+
+    // The two commands, and the end of the hosts in the image.
+    let stored = include_str!("../../../tests/data/cluster-version-8/hosts.hex");
+    let lines: Vec<&str> = stored.lines().collect();
+    for (change, line) in changes[1..].iter().zip(&lines) {
+        assert_eq!(HEXLOWER.encode(&codec::encode_host_change(change)), *line);
+    }
+
+    let store = secured_at(ClusterVersion::V8, &changes);
+    let image = image::encode(&store).collect::<Vec<_>>().concat();
+    assert!(HEXLOWER.encode(&image).contains(lines[2]));
+    let decoded = image::decode(&image, HistoryLimits::default()).expect("valid");
+    assert_eq!(decoded.hosts(), store.hosts());
+}
+
+#[test]
+fn a_dropped_ca_admits_no_new_host_and_locks_out_no_enrolled_one() {
+    let [dropped, current] = [9, 3].map(|byte| ShortId([byte; 8]));
+    let mut store = secured(&changes_of_version_8());
+    apply(&mut store, &[HostChange::Confirm(key(1), [dropped].into())]);
+    let (_, enrolment) = store.hosts().find(key(1)).expect("it is enrolled");
+    assert_eq!(enrolment.cas, [dropped, current].into());
+
+    let back = HostChange::ReplaceCas {
+        current: dropped,
+        dropped: [current].into(),
+    };
+    for change in [enrol("w2", 2, "a", None), back] {
+        assert_eq!(store.change_hosts(&change), Err(HostRefusal::DroppedSecret));
+    }
+}
+
 fn check_bytes(version: ClusterVersion, changes: &[HostChange], expected: &str) {
     let mut store = secured_at(version, &[]);
     for change in changes.iter().cloned() {

@@ -9,6 +9,8 @@ pub(crate) enum Relation {
     Newer,
     /// The commit is `HEAD`, an ancestor, or on another branch.
     Known,
+    /// The repository is a shallow clone that has the commit, but not the history that could connect it to `HEAD`.
+    Disconnected,
     Unknown,
 }
 
@@ -36,7 +38,7 @@ impl Repository {
         let as_commit = format!("{commit}^{{commit}}");
         let stored = self.ask(&["rev-parse", "--quiet", "--verify", &as_commit])?;
         if stored.is_none() {
-            let is_ancestor = self.is_cut_off_parent(commit)?;
+            let is_ancestor = self.is_cut_off_parent(commit, &head)?;
             return Ok(if is_ancestor {
                 Relation::Known
             } else {
@@ -44,15 +46,28 @@ impl Repository {
             });
         }
 
-        match self.ask(&["merge-base", "--is-ancestor", &head, commit])? {
-            Some(_) => Ok(Relation::Newer),
-            None => Ok(Relation::Known),
+        if self.is_ancestor(&head, commit)? {
+            return Ok(Relation::Newer);
         }
+
+        // A CI runner that reuses its shallow clone keeps the commits of earlier jobs, without the ones between them.
+        let shallow = self.run(["rev-parse", "--is-shallow-repository"])?;
+        let is_shallow = shallow.trim_ascii_end() == b"true";
+        if is_shallow && !self.is_ancestor(commit, &head)? {
+            return Ok(Relation::Disconnected);
+        }
+        Ok(Relation::Known)
     }
 
-    /// Returns whether one of the oldest commits of a shallow clone names `commit` as its parent.
-    fn is_cut_off_parent(&self, commit: &str) -> Result<bool, GitError> {
-        let oldest = self.run(["rev-list", "--max-parents=0", "HEAD", "--"])?;
+    /// Returns whether the repository shows that `descendant` descends from `commit`. It must have both.
+    fn is_ancestor(&self, commit: &str, descendant: &str) -> Result<bool, GitError> {
+        let answer = self.ask(&["merge-base", "--is-ancestor", commit, descendant])?;
+        Ok(answer.is_some() || self.is_cut_off_parent(commit, descendant)?)
+    }
+
+    /// Returns whether a shallow clone ends the history of `descendant` at a commit whose parent is `commit`.
+    fn is_cut_off_parent(&self, commit: &str, descendant: &str) -> Result<bool, GitError> {
+        let oldest = self.run(["rev-list", "--max-parents=0", descendant, "--"])?;
 
         for id in String::from_utf8_lossy(&oldest).lines() {
             let object = self.run(["cat-file", "commit", id])?;

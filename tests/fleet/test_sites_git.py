@@ -166,6 +166,20 @@ def test_an_ignored_file_that_is_deployed_gets_a_warning(site, tmp_path):
     assert "[ignored-file]" in site.ctl("plan", ".", "--strict", status=REFUSED)
 
 
+def test_a_site_that_an_enclosing_repository_ignores_gets_advice_that_keeps_it(site, tmp_path):
+    home = make_repository(tmp_path / "dotfiles", {".gitignore": "*\n"})
+    ignored = at(site, home / "ops")
+    shutil.copytree(site.path, ignored.path, ignore=shutil.ignore_patterns(".git"))
+
+    printed = ignored.ctl("plan", ".")
+    assert "site.yaml:1: warning" in printed
+    assert "git init" in printed
+    assert "delete" not in printed
+
+    git(ignored.path, "init")
+    assert "warning" not in ignored.ctl("plan", ".")
+
+
 def test_an_edit_that_git_status_would_hide_makes_the_commit_dirty(site):
     site.write("../unrelated", "")
     git(site.path, "update-index", "--assume-unchanged", "group_vars/web.yml")
@@ -277,3 +291,24 @@ def test_a_shallow_clone_stays_usable(site, tmp_path):
 
     child.ctl("apply", ".")
     assert site.hosts["w1"].read("/srv/plain") is None
+
+
+def test_a_reused_shallow_clone_applies_no_older_commit_in_silence(site, tmp_path):
+    for branch in "first", "second", "third":
+        site.write(f"{FILES}/plain", f"{branch}\n")
+        commit(site.path)
+        git(site.path, "branch", branch)
+
+    git(tmp_path, "clone", "--depth=1", "--recurse-submodules", f"file://{site.path.parent}", "runner")
+    runner = at(site, tmp_path / "runner/ops")
+    runner.apply()
+
+    def run_job(branch, status=0):
+        git(runner.path, "fetch", "--depth=1", "origin", branch)
+        git(runner.path, "checkout", "FETCH_HEAD")
+        return runner.ctl("apply", ".", status=status)
+
+    assert "--allow-older" in run_job("second", status=REFUSED)
+    assert site.hosts["w1"].read("/srv/plain") == "third\n"
+    assert "may be older" in run_job("first")
+    assert "may be older" not in run_job("second")

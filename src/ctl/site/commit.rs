@@ -138,12 +138,19 @@ impl Checkout {
 
         match self.repository.relate(applied)? {
             Relation::Known => Ok(()),
-            Relation::Newer if matches.get_flag("allow-older") => Ok(()),
+            Relation::Newer | Relation::Disconnected if matches.get_flag("allow-older") => Ok(()),
             Relation::Newer => Err(Exit::refused(format!(
                 "commit {:.12} is older than the applied commit {applied:.12}, so nothing was changed; \
                  update your checkout, or pass --allow-older",
                 self.commit.as_deref().unwrap_or_default()
             ))),
+            Relation::Disconnected => {
+                let note = format!(
+                    "etcdctl: note: this shallow clone lacks the history of the applied commit {applied:.12}, and may be older"
+                );
+                print_progress(session, &note);
+                Ok(())
+            }
             Relation::Unknown => {
                 let leaving = list_leaving(site, comparison);
                 if !leaving.is_empty() && !matches.get_flag("allow-unrelated") {

@@ -21,6 +21,9 @@ const FLATTENED_LINK: &str = "the commit has a link here, but git has written it
 const MISSING_SUBMODULE: &str =
     "this submodule is not checked out; run git submodule update --init --recursive";
 
+const IGNORED_SITE: &str = "git ignores the site's whole directory, so no commit records what you apply; \
+    commit the site with git add --force, or run git init in its directory";
+
 const MOVED_SUBMODULE: &str = "this comes from another commit of a submodule than the recorded one; \
     run git submodule update --recursive, or commit the submodule's new state";
 
@@ -44,6 +47,10 @@ impl Sources {
         for (path, kind) in differences {
             match kind {
                 DifferenceKind::Edited => is_dirty = true,
+                DifferenceKind::Ignored if path.is_empty() => {
+                    is_dirty = true;
+                    findings.report(Check::IgnoredFile, &self.site_file, 1, IGNORED_SITE);
+                }
                 DifferenceKind::Ignored => {
                     let is_covered = |file: &str| Path::new(file).starts_with(path);
                     let mut files = self.files.keys();
@@ -94,10 +101,10 @@ fn is_used(sources: &Sources, inventory: &Inventory, path: &str) -> bool {
 
 /// Describes a file that git ignores. `ignored` is the file itself, or a directory that contains it.
 fn describe_ignored(file: &str, ignored: &str) -> String {
-    let subject = match ignored {
-        "" => String::from("the site's whole directory"),
-        _ if ignored == file => String::from("this file"),
-        directory => format!("the directory {directory}"),
+    let subject = if ignored == file {
+        String::from("this file")
+    } else {
+        format!("the directory {ignored}")
     };
     format!(
         "git ignores {subject}, so an apply from another checkout would lack it; commit it with git add --force, \

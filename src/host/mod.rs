@@ -30,3 +30,6 @@ pub mod systemd;
 pub mod target;
 
 pub use exit::Failure;
+
+/// The only content of a new file system.
+pub(crate) const LOST_AND_FOUND: &str = "lost+found";

@@ -30,7 +30,7 @@ pub use self::log::batch;
 pub use self::log::entry;
 pub use self::log::intact;
 pub use self::log::recover;
-pub(crate) use data_dir::foreign::{LOST_AND_FOUND, find_replaced};
+pub(crate) use data_dir::foreign::find_replaced;
 pub use data_dir::notes::Note;
 pub(crate) use data_dir::notes::{
     ENROLMENT_FILE, load_enrolment, load_statuses, save_enrolment, save_statuses,

@@ -19,9 +19,8 @@ use crate::config::{OWN_FOLDER, is_same_place};
 use crate::ctl::backup::snapshot;
 use crate::ctl::client_config::{parse_endpoint, split};
 use crate::ctl::{Exit, args};
-use crate::host::{stderr, systemd};
+use crate::host::{LOST_AND_FOUND, stderr, systemd};
 use crate::upstream::etcd3;
-use crate::wal::LOST_AND_FOUND;
 
 /// The defaults of `--name` and `--initial-advertise-peer-urls`, which also make up that of `--initial-cluster`.
 const DEFAULT_NAME: &str = "default";

@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
@@ -121,11 +122,11 @@ fn find_unmounted(properties: &str) -> Option<String> {
 }
 
 /// Runs a command and returns its output. Its errors go to the journal.
-fn run_systemctl(command: &mut Command) -> Result<String, String> {
-    let output = command.stderr(Stdio::inherit()).output();
-    let output = output.map_err(|error| format!("cannot run systemctl: {error}"))?;
+fn run_systemctl(command: &mut Command) -> io::Result<String> {
+    let output = command.stderr(Stdio::inherit()).output()?;
     if !output.status.success() {
-        return Err(format!("systemctl ended with {}", output.status));
+        let reason = format!("systemctl ended with {}", output.status);
+        return Err(io::Error::other(reason));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

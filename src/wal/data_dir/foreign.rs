@@ -7,6 +7,7 @@ use std::path::Path;
 use super::aside::is_aside;
 use super::lock::LOCK_FILE;
 use super::notes::{NOTE_FILES, TAKEOVER_FILE, TAKEOVER_FILE_NEXT};
+use crate::host::LOST_AND_FOUND;
 use crate::wal::disk::reserve::RESERVE_FILE;
 use crate::wal::error::StorageError;
 use crate::wal::identity::credentials::{KEY_FILE, KEY_FILE_COPY, KEY_FILE_NEXT};
@@ -14,9 +15,6 @@ use crate::wal::identity::successor::SUCCESSOR_FILES;
 use crate::wal::identity::{MEMBER_FILE, MEMBER_FILE_COPY, MEMBER_FILE_MAGIC, MEMBER_FILE_NEXT};
 use crate::wal::log::segment;
 use crate::wal::snapshot;
-
-/// The content of a new file system.
-pub(crate) const LOST_AND_FOUND: &str = "lost+found";
 
 /// The file by which the operator permits a member beside the data of another etcd.
 const IGNORE_ETCD: &str = "ignore-etcd";

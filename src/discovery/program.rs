@@ -17,6 +17,10 @@ pub fn main() -> ExitCode {
     if let Some(code) = systemd::mount_data_if_requested(list_discovery_paths) {
         return code;
     }
+    if let Err(failure) = systemd::check_credentials() {
+        stderr::line(format_args!("etcd-discovery: {failure}"));
+        return ExitCode::from(failure.exit_status());
+    }
 
     match service::read(std::env::args_os().skip(1)) {
         Ok(DiscoveryAction::Help) => exit::print(&help::service_help()),

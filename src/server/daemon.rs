@@ -51,6 +51,7 @@ pub(crate) fn run_until_signal(
     read: impl Fn() -> Result<Action, ConfigError> + Send + 'static,
 ) -> Result<(), Failure> {
     systemd::check_environment_files()?;
+    systemd::check_credentials()?;
     other_etcd::check(&to_installed(&config.data_dir))?;
 
     let etcd_data_dir = config.etcd_files.as_ref().map(|files| &files.data_dir);

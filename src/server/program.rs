@@ -66,9 +66,15 @@ pub fn main() -> ExitCode {
             }
         }
         Err(error) => {
-            stderr::line(format_args!("etcd: {error}"));
-            systemd::status(&error.to_string());
-            ExitCode::from(Failure::from(error).exit_status())
+            // Report a missing credential first, because it may be the cause, and a later start may find it.
+            let (message, status) = match systemd::check_credentials() {
+                Err(missing) => (missing.to_string(), missing.exit_status()),
+                Ok(()) => (error.to_string(), Failure::from(error).exit_status()),
+            };
+
+            stderr::line(format_args!("etcd: {message}"));
+            systemd::status(&message);
+            ExitCode::from(status)
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::cloud_config::embedded;
 use crate::cloud_config::paths::{DOCUMENT, DOCUMENT_RECORD};
 use crate::cloud_config::plan::to_digest;
 use crate::config::sources::credentials;
-use crate::host::stderr;
+use crate::host::{stderr, systemd};
 
 const NAME: &str = "etcd.cloud-config";
 
@@ -18,11 +18,16 @@ const NAME: &str = "etcd.cloud-config";
 ///
 /// # Errors
 ///
-/// - [`SourceError::Read`]: a file exists and cannot be read.
+/// - [`SourceError::Read`]: a file exists and cannot be read, or a drop-in names one that is missing.
 /// - [`SourceError::NoUserData`]: there is neither a credential nor user-data.
 pub(super) fn load(root: &Path) -> Result<Loaded, SourceError> {
     let directory = std::env::var_os("CREDENTIALS_DIRECTORY").unwrap_or_default();
     let path = Path::new(&directory).join(NAME);
+    if let Err(failure) = systemd::check_credentials() {
+        let error = std::io::Error::other(failure.to_string());
+        return Err(SourceError::Read { path, error });
+    }
+
     let (Some(bytes), true) = (read_if_exists(&path)?, credentials::is_given(&path)) else {
         return cloud_init::load(root);
     };

@@ -156,7 +156,7 @@ fn find_difference(expected: &Environment, own: impl Fn(&str) -> Option<String>)
 }
 
 /// The service of this process, if systemd started it.
-fn own_unit() -> Option<String> {
+pub(super) fn own_unit() -> Option<String> {
     std::env::var_os("INVOCATION_ID")?;
     parse_unit(&fs::read_to_string("/proc/self/cgroup").ok()?)
 }

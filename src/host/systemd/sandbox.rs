@@ -28,7 +28,7 @@ pub fn explain_read_only(path: &Path) -> Option<String> {
     explain_hidden(Path::new(&path.to_string())).or_else(|| {
         Some(format!(
             "etcd.service may write only to {DATA_DIRECTORY}: create {path} for the user etcd, run systemctl edit etcd, \
-             and add the lines [Service] and ReadWritePaths={path}"
+             and add the lines [Service] and ReadWritePaths=-{path}"
         ))
     })
 }

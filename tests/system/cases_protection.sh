@@ -31,8 +31,8 @@ case_protection() {
     ! curl -sk https://127.0.0.1:4001/version' >/dev/null
   is 4 host_run h1 'etcd -print-config | grep -cE "^(data_dir = ./var/lib/etcd|unix_socket_group = .apps|cert_file = )"'
 
-  # The fallback of a credential does not replace a file that a drop-in names.
-  host_run h1 'set -e; printf "[Service]\nLoadCredential=etcd.ca:/root/late.crt\n" >/etc/systemd/system/etcd.service.d/late.conf
+  # The fallback of a credential does not replace a file that a drop-in names, even if only root can read the drop-in.
+  host_run h1 'set -e; umask 077; printf "[Service]\nLoadCredential=etcd.ca:/root/late.crt\n" >/etc/systemd/system/etcd.service.d/late.conf
     systemctl daemon-reload; ! systemctl restart etcd 2>/dev/null'
   within 10 host_run h1 "journalctl -u etcd -o cat | grep -F 'the credential etcd.ca from /root/late.crt'"
   host_run h1 'cp /root/ca.crt /root/late.crt'

@@ -11,7 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 
-use super::UnitFiles;
+use super::{UnitFiles, check_credentials};
 use crate::config::sources::env::{self, Variables};
 use crate::host::{Failure, stderr};
 
@@ -29,7 +29,8 @@ pub(crate) fn mount_data_if_requested(list_paths: ListPaths) -> Option<ExitCode>
         _ => return None,
     };
 
-    match mount_data(&unit, list_paths) {
+    // The service checks its credentials too, but only root can read every drop-in.
+    match mount_data(&unit, list_paths).and_then(|()| check_credentials()) {
         Ok(()) => Some(ExitCode::SUCCESS),
         Err(failure) => {
             stderr::line(format_args!("{unit} does not start: {failure}"));

@@ -31,6 +31,7 @@ mod siblings;
 mod slips;
 mod sources;
 mod spelling;
+mod supplied;
 mod syntax;
 mod tags;
 mod undefined;
@@ -50,7 +51,7 @@ pub(crate) use load::{
 };
 pub(crate) use schema::{SERVICE_SCHEMA, SITE_SCHEMA, list_schemas};
 pub(crate) use settings::NAME_RULE;
-pub(crate) use slips::loses_digits;
 pub(crate) use sources::SITE_FILE;
 #[cfg(test)]
 pub(crate) use sources::{SourceFile, Sources};
+pub(crate) use supplied::SuppliedSecrets;

@@ -49,7 +49,7 @@ pub(super) fn check(
 }
 
 /// Returns whether YAML reads this unquoted text as a number with other digits, as with `1.10` and `0640`.
-pub(crate) fn loses_digits(text: &str) -> bool {
+fn loses_digits(text: &str) -> bool {
     let is_number = |digits: &str, radix: u32| digits.chars().all(|digit| digit.is_digit(radix));
     match text.split_once('.') {
         Some((whole, fraction)) => {

@@ -21,7 +21,7 @@ pub(crate) fn read_strictly(text: &str) -> Result<(Node, ScalarTags), Unreadable
 }
 
 /// Does the same as [`read_strictly`], and also accepts Ansible's `!unsafe` on a list or a mapping.
-pub(super) fn read_with_unsafe(text: &str) -> Result<(Node, ScalarTags), Unreadable> {
+pub(crate) fn read_with_unsafe(text: &str) -> Result<(Node, ScalarTags), Unreadable> {
     read_document(text, true)
 }
 

@@ -118,7 +118,7 @@ fn read_name(key: &Node) -> Result<String, Unreadable> {
 }
 
 /// Returns the pairs of a mapping after those that `<<` merges into it. Later pairs override earlier ones.
-fn merge_pairs(mapping: &Node) -> Result<Vec<&(Node, Node)>, Unreadable> {
+pub(crate) fn merge_pairs(mapping: &Node) -> Result<Vec<&(Node, Node)>, Unreadable> {
     let is_merge = |(key, _): &&(Node, Node)| key.plain() == Some("<<");
     let (merges, own): (Vec<_>, Vec<_>) = mapping.pairs().iter().partition(is_merge);
 

@@ -108,7 +108,6 @@ VALID = [
     {PAGE: "${a:-${version}} {a: { version }}", f"{FILES}/srv/alert.tmpl": "{{ .Labels }} {% if user %}"},
     {f"{UNITS}/backup.timer": TIMER, UNIT: "[Unit]\nWants=backup.timer"},
     {f"{FILES}/marker": "", SHOP: "files: {/marker: {}}"},
-    {f"{UNITS}/db.service.d/a.conf.j2": "{{ key }}", SHOP: "secrets: [key]"},
     {"services/db/service.yaml": "", SITE: "  spare: {hosts: [], services: [db]}"},
     {"services/db/service.yaml": "", "staging.yaml": STAGING},
     {"group_vars/all.yml": "version: 2", "group_vars/web.yml": "version: 3"},

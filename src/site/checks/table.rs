@@ -94,6 +94,20 @@ checks! {
         "A supplied secret that no service lists is one typing error from an omitted one.";
     UnusedSecret "unused-secret" Warning V0_5 Yes
         "No service on a host lists a supplied secret.";
+    AlteredSecret "altered-secret" Error V0_6 Yes
+        "YAML would alter a supplied secret, such as `12:30`, `yes` or `abc #def` without quotes.";
+    AlteredStoredSecret "altered-stored-secret" Warning V0_6 Yes
+        "YAML alters a supplied secret, but the cluster already has the result, or you may not read its value.";
+    TagInSecret "tag-in-secret" Warning V0_6 Yes
+        "A secret has a tag that names another secret, and that is never evaluated.";
+    SecretInUnit "secret-in-unit" Error V0_6 Yes
+        "A unit, a drop-in, a Quadlet file or `system.conf` has a secret, which systemd would show to other users.";
+    SecretArgument "secret-argument" Warning V0_6 Yes
+        "A unit's command has a variable with a secret as an argument, which `ps` shows to other users.";
+    AlteredEnvironmentSecret "altered-environment-secret" Error V0_6 Yes
+        "systemd or Podman would alter a secret in an `EnvironmentFile` of the service's units.";
+    DoubtfulEnvironmentSecret "doubtful-environment-secret" Warning V0_6 Yes
+        "systemd would alter a secret in a file that a package's unit may read, such as one in `/etc/default`.";
     EncryptedText "encrypted-text" Warning V0_5 Yes
         "A file or a variable has text that ansible-vault or sops has encrypted, which hosts do not decrypt.";
 
@@ -168,6 +182,12 @@ checks! {
         "The service's unit has no `[Install]`. An empty `[Install]` also exempts it.";
     IgnoredEnvironmentLine "ignored-environment-line" Error V0_5 Yes
         "systemd would ignore a line of an `EnvironmentFile`, such as one with `export`.";
+    DoubtfulEnvironmentLine "doubtful-environment-line" Warning V0_6 Yes
+        "systemd probably misreads a line of an `EnvironmentFile`, such as one with a comment, a backslash or an open quote in its value.";
+    InvalidSpecifier "invalid-specifier" Error V0_6 Yes
+        "A unit has a `%` before a letter or a digit that is no specifier, as in `p%40ss`.";
+    DoubtfulSpecifier "doubtful-specifier" Warning V0_6 Yes
+        "A unit has a specifier that looks like literal text, as in `(uid=%s)` or `date +%Y`.";
 
     // The checkout.
     IncompleteCheckout "incomplete-checkout" Error V0_6 No

@@ -7,7 +7,7 @@ use super::{Check, Release};
 use crate::agent::hook::OfflineHost;
 use crate::site::plan::render_site;
 use crate::site::tests::edit_example;
-use crate::site::{Diagnostic, SourceFile, Sources, compile};
+use crate::site::{Diagnostic, SourceFile, Sources, SuppliedSecrets, compile};
 use crate::template::site::{Layer, VarValue};
 
 const SITE: &str = "site.yaml";
@@ -32,7 +32,11 @@ fn diagnose(sources: &Sources, secrets: &Layer) -> Vec<Diagnostic> {
         name: None,
         address: None,
     };
-    let result = compile(sources).and_then(|compiled| render_site(&compiled, secrets, &host));
+    let secrets = SuppliedSecrets {
+        values: secrets.clone(),
+        ..SuppliedSecrets::default()
+    };
+    let result = compile(sources).and_then(|compiled| render_site(&compiled, &secrets, &host));
     result.map_or_else(|errors| errors, |(_, warnings)| warnings)
 }
 

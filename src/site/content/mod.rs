@@ -2,9 +2,14 @@
 //!
 //! - `unit_file` parses a unit file, and `directives` checks each of its lines.
 //! - `units` checks a service unit as a whole, with its drop-ins and the files that it names.
+//! - `unit_kind` also recognizes user units and Quadlet files, and `specifiers` checks all of them.
+//! - `environment` checks the files of `EnvironmentFile=`.
 
 mod directives;
+mod environment;
+mod specifiers;
 mod unit_file;
+mod unit_kind;
 mod units;
 
 #[cfg(test)]
@@ -14,7 +19,9 @@ use std::borrow::Cow;
 
 use super::checks::Check;
 
+pub(super) use environment::{Marks, QUOTED_APOSTROPHE, Reader, Readers, is_unusable};
 pub(super) use unit_file::{find_unit_type, strip_unit_directory};
+pub(super) use unit_kind::UnitKind;
 
 /// The start of the text that stands for a secret.
 const PLACEHOLDER: &str = "<secret ";
@@ -73,6 +80,9 @@ pub(super) fn check<'a>(
     for file in files {
         problems.extend(check_interpreter(file));
         problems.extend(check_json(file));
+        if UnitKind::of(file.dest, file.text).is_some() {
+            problems.extend(specifiers::check(file));
+        }
         unit_files.extend(unit_file::parse(file, &mut problems));
     }
     for unit_file in &unit_files {
@@ -82,6 +92,7 @@ pub(super) fn check<'a>(
     // Stop at a wrong line, because the checks of whole units would report its consequences.
     if !problems.iter().any(is_refused) {
         problems.extend(units::check(&unit_files, files, main));
+        problems.extend(environment::check(files));
     }
     problems
 }

@@ -175,7 +175,7 @@ fn is_name(text: &str) -> bool {
 }
 
 /// Drops comments, and joins continued lines. Each result has the number of its first line.
-fn join_lines(text: &str) -> Vec<(usize, String)> {
+pub(super) fn join_lines(text: &str) -> Vec<(usize, String)> {
     let mut joined = Vec::new();
     let mut pending = None;
 

@@ -19,7 +19,6 @@ pub(super) fn check<'a>(
     let mut problems = Vec::new();
     for directive in unit_files.iter().flat_map(|file| &file.directives) {
         problems.extend(check_program(directive, files));
-        problems.extend(check_environment_file(directive, files));
     }
 
     // Check only the unit that is certain to be started. Another one may be a mask, or be completed elsewhere.
@@ -147,40 +146,4 @@ fn check_program<'a>(directive: &Directive<'a>, files: &'a [HostFile<'a>]) -> Op
             directive.name
         ),
     ))
-}
-
-fn check_environment_file<'a>(
-    directive: &Directive<'a>,
-    files: &'a [HostFile<'a>],
-) -> Option<Problem<'a>> {
-    if directive.name != "EnvironmentFile" {
-        return None;
-    }
-    let file = files
-        .iter()
-        .find(|file| file.dest == directive.value.trim_start_matches('-'))?;
-
-    for (number, line) in (1..).zip(file.text.lines().map(str::trim)) {
-        if line.starts_with(['#', ';']) || line.starts_with("\u{feff}#") {
-            continue;
-        }
-        let is_export = line.starts_with("export ") && line.contains('=');
-        let is_yaml = line
-            .split('=')
-            .next()
-            .is_some_and(|name| name.contains(": "));
-        if is_export || is_yaml || line.starts_with('\u{feff}') {
-            let message = "systemd ignores this line of an EnvironmentFile; write NAME=value, without `export` or a byte order mark";
-            return Some(file.report(Check::IgnoredEnvironmentLine, number, message));
-        }
-
-        // Stop at a value that may continue, because its further lines can have any form.
-        let has_open_quote = ['"', '\'']
-            .iter()
-            .any(|quote| line.matches(*quote).count() % 2 == 1);
-        if has_open_quote || line.contains('\\') {
-            break;
-        }
-    }
-    None
 }

@@ -3,20 +3,23 @@
 use std::borrow::Cow;
 use std::path::Path;
 
-use super::rendering::{HostFaults, HostRendering};
-use super::version::{Fault, ServiceVersion};
+use super::delivery;
+use super::rendering::{HostFaults, HostRendering, Renderer};
 use crate::agent::hook::site::{Content, is_announcer_path};
 use crate::site::Compiled;
-use crate::site::content::{self, HostFile, MainUnit, Problem};
+use crate::site::content::{self, HostFile, MainUnit};
+use crate::site::supplied::Misreading;
 
 /// Adds the problems of a rendering to `faults`.
 pub(super) fn inspect(
     compiled: &Compiled,
-    service: &ServiceVersion,
+    renderer: &Renderer<'_>,
+    misreadings: &[&Misreading],
     target: &str,
     rendering: &HostRendering<'_>,
     faults: &mut HostFaults,
 ) {
+    let service = renderer.service;
     let texts = list_texts(rendering);
     let files = Vec::from_iter(texts.iter().map(|(dest, text, mode)| HostFile {
         dest,
@@ -34,7 +37,7 @@ pub(super) fn inspect(
     });
 
     let mut problems = content::check(&files, main, |problem| {
-        let diagnostic = trace(service, problem).map(|fault| fault.locate(compiled));
+        let diagnostic = service.trace(problem).map(|fault| fault.locate(compiled));
         diagnostic.is_some_and(|found| found.is_error() && !compiled.policy.allows(&found))
     });
     for file in &files {
@@ -44,24 +47,10 @@ pub(super) fn inspect(
         problems.extend(content::check_crontab(file, bytes));
     }
 
-    let found = Vec::from_iter(
-        problems
-            .iter()
-            .filter_map(|problem| trace(service, problem)),
-    );
+    let found = Vec::from_iter(problems.iter().filter_map(|problem| service.trace(problem)));
     faults.add(target, &found);
+    faults.add(target, &delivery::check(renderer, rendering, misreadings));
     faults.add(target, &rendering.warnings);
-}
-
-/// Returns the fault of the template or the file that has caused a problem.
-fn trace(service: &ServiceVersion, problem: &Problem<'_>) -> Option<Fault> {
-    let (key, source) = service.find_source(problem.file.dest)?;
-    Some(Fault {
-        key: key.clone(),
-        line: problem.find_source_line(&String::from_utf8_lossy(source)),
-        check: Some(problem.check),
-        message: problem.message.clone(),
-    })
 }
 
 /// Lists the path, the text and the mode of each file that is not binary.

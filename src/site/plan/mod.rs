@@ -8,12 +8,14 @@
 //! - `secrets` merges the supplied secrets with the stored ones.
 //! - `version` parses a site's keys, and `rendering` renders a service for one host.
 //! - `inspection` checks the rendered files, and `modes` the modes that hosts have kept.
+//! - `delivery` checks that secrets reach their programs unaltered, and stay private.
 //! - `effect` compares two renderings.
 //! - `order` finds the waits, and the balancers that follow.
 //! - `takeover` refuses the renames and adoptions that need an apply of their own.
 //! - `offline` renders without a cluster.
 
 mod binding;
+mod delivery;
 mod effect;
 mod inspection;
 mod model;

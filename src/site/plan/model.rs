@@ -4,15 +4,13 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use crate::fleet::site::{SiteStatus, StoredSite};
-use crate::site::{Compiled, Diagnostic};
-use crate::template::site::Layer;
+use crate::site::{Compiled, Diagnostic, SuppliedSecrets};
 
 pub(crate) struct PlanInput<'a> {
     pub(crate) compiled: &'a Compiled,
     pub(crate) stored: &'a StoredSite,
     pub(crate) status: &'a SiteStatus,
-    /// The supplied secrets.
-    pub(crate) secrets: &'a Layer,
+    pub(crate) secrets: &'a SuppliedSecrets,
     /// The hosts that need not have joined.
     pub(crate) allowed_missing: &'a [String],
 }

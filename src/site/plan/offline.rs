@@ -7,10 +7,9 @@ use super::version::{Fault, STAND_IN_ADDRESS, SiteVersion, to_host_name};
 use crate::agent::hook::OfflineHost;
 use crate::agent::hook::site::{Rendered, is_announcer_path};
 use crate::fleet::site::{SiteStatus, StoredSite};
-use crate::site::{Check, Compiled, Diagnostic};
+use crate::site::{Check, Compiled, Diagnostic, SuppliedSecrets};
 use crate::template::host::HostFacts;
 use crate::template::sandbox::Batch;
-use crate::template::site::Layer;
 
 /// Renders every service for each of its targets. Returns the paths of `selected`, and the warnings.
 ///
@@ -19,7 +18,7 @@ use crate::template::site::Layer;
 /// A secret is unusable, or a template fails for a target.
 pub(crate) fn render_site(
     compiled: &Compiled,
-    supplied: &Layer,
+    supplied: &SuppliedSecrets,
     selected: &OfflineHost,
 ) -> Result<(Vec<Rendered>, Vec<Diagnostic>), Vec<Diagnostic>> {
     let merged = secrets::merge(compiled, &StoredSite::default(), supplied);
@@ -28,7 +27,7 @@ pub(crate) fn render_site(
     let site = SiteVersion::parse(&keys, &compiled.assignments, &SiteStatus::default());
 
     let mut findings = compiled.warnings.clone();
-    findings.extend(secrets::check(compiled, supplied));
+    findings.extend(secrets::check(compiled, &StoredSite::default(), supplied));
     findings.extend(site.faults.iter().map(|fault| fault.locate(compiled)));
     findings.extend(merged.missing.into_iter().map(|missing| Diagnostic {
         check: Some(Check::Placeholder),
@@ -38,7 +37,7 @@ pub(crate) fn render_site(
 
     let mut paths = Vec::new();
     if site.faults.is_empty() {
-        paths = render_services(compiled, &site, selected, &mut findings)
+        paths = render_services(compiled, &site, supplied, selected, &mut findings)
             .map_err(|fault| vec![fault.locate(compiled)])?;
     }
     let warnings = compiled.policy.judge(findings)?;
@@ -50,6 +49,7 @@ pub(crate) fn render_site(
 fn render_services(
     compiled: &Compiled,
     site: &SiteVersion,
+    supplied: &SuppliedSecrets,
     selected: &OfflineHost,
     findings: &mut Vec<Diagnostic>,
 ) -> Result<Vec<Rendered>, Fault> {
@@ -57,6 +57,7 @@ fn render_services(
     let mut faults = HostFaults::default();
     let mut doubts = HostFaults::default();
     let mut paths = Vec::new();
+    let misreadings = secrets::list_new_misreadings(compiled, &StoredSite::default(), supplied);
 
     for service in site.services.values() {
         let backends = Backends::from_iter(service.list_followed().into_iter().map(|name| {
@@ -81,7 +82,14 @@ fn render_services(
                 }
             };
 
-            inspect(compiled, service, target, &rendering, &mut faults);
+            inspect(
+                compiled,
+                &renderer,
+                &misreadings,
+                target,
+                &rendering,
+                &mut faults,
+            );
             if selected.name.as_ref() != Some(target) {
                 doubts.add(target, &rendering.doubts);
                 continue;

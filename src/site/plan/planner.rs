@@ -13,6 +13,7 @@ use crate::api::Api;
 use crate::fleet::history::WantedKeys;
 use crate::fleet::site::{Assignments, layout};
 use crate::review::join_names;
+use crate::site::supplied::Misreading;
 use crate::site::{Check, Diagnostic, Place};
 use crate::template::host::HostFacts;
 use crate::template::sandbox::Batch;
@@ -29,6 +30,7 @@ struct Planner<'a> {
     old: &'a SiteVersion,
     new: &'a SiteVersion,
     batch: &'a Batch,
+    misreadings: Vec<&'a Misreading>,
     faults: HostFaults,
     doubts: HostFaults,
     plan: Plan,
@@ -53,7 +55,7 @@ pub(crate) fn plan(input: &PlanInput<'_>) -> Result<(Plan, WantedKeys), Vec<Diag
     let old = SiteVersion::parse(&input.stored.keys, &stored, input.status);
     let new = SiteVersion::parse(&keys, &bound, input.status);
     let mut findings = compiled.warnings.clone();
-    findings.extend(secrets::check(compiled, input.secrets));
+    findings.extend(secrets::check(compiled, input.stored, input.secrets));
     findings.extend(find_foreign_keys(input, &keys));
     findings.extend(new.faults.iter().map(|fault| fault.locate(compiled)));
     findings = compiled.policy.judge(findings)?;
@@ -122,6 +124,7 @@ fn compare_services(
         old,
         new,
         batch: &batch,
+        misreadings: secrets::list_new_misreadings(compiled, input.stored, input.secrets),
         faults: HostFaults::default(),
         doubts: HostFaults::default(),
         plan: Plan::default(),
@@ -268,7 +271,8 @@ impl Planner<'_> {
             Ok(rendering) => {
                 inspect(
                     self.input.compiled,
-                    renderer.service,
+                    renderer,
+                    &self.misreadings,
                     target,
                     &rendering,
                     &mut self.faults,

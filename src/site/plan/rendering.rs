@@ -1,7 +1,7 @@
 //! Renders one version of a service for its hosts.
 //!
 //! A service with secrets is rendered twice. The real secrets decide whether a file changes, and only
-//! the rendering with placeholders is shown.
+//! the rendering with placeholders is shown. Checks can render single files again, with a [`Probe`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,6 +14,7 @@ use crate::agent::hook::{
 };
 use crate::fleet::site::layout;
 use crate::review::join_names;
+use crate::site::content::Marks;
 use crate::site::{Check, Compiled, Diagnostic, undefined};
 use crate::template::engine::Options;
 use crate::template::host::HostFacts;
@@ -39,12 +40,26 @@ pub(super) struct Renderer<'a> {
 struct Secrecy {
     /// The keys, with a placeholder for every secret.
     tree: Arc<Tree>,
+    disguised: Arc<Tree>,
+    marked: Arc<Tree>,
+    marks: Marks,
     vars: SiteVars,
     /// The variables and secrets of each template, by key.
     uses: BTreeMap<String, Uses>,
 }
 
+/// A variant of the secrets, with which a check finds out what a template does with them.
+#[derive(Clone, Copy)]
+pub(super) enum Probe {
+    Real,
+    /// Each text and number differs from the real one.
+    Disguised,
+    /// Each known text has [`Marks`].
+    Marked,
+}
+
 pub(super) struct HostRendering<'a> {
+    job: Job,
     pub(super) hook: &'a Hook,
     pub(super) paths: BTreeMap<PathBuf, PathState>,
     pub(super) warnings: Vec<Fault>,
@@ -140,11 +155,56 @@ impl<'a> Renderer<'a> {
             .into_iter()
             .map(|path| (path.rendered.dest.clone(), path));
         Ok(HostRendering {
+            job,
             hook,
             paths: paths.collect(),
             warnings,
             doubts,
         })
+    }
+
+    /// Renders the templates of `dests` again, with a comment at the end. A result is `None` if its template fails.
+    pub(super) fn probe(
+        &self,
+        probe: Probe,
+        rendering: &HostRendering<'_>,
+        dests: &[&str],
+    ) -> Vec<Option<String>> {
+        let Some(secrecy) = self.secrecy.as_ref().filter(|_| !dests.is_empty()) else {
+            return Vec::new();
+        };
+        let tree = match probe {
+            Probe::Real => &self.tree,
+            Probe::Disguised => &secrecy.disguised,
+            Probe::Marked => &secrecy.marked,
+        };
+
+        let mut job = rendering.job.clone();
+        job.templates
+            .retain(|template| dests.contains(&template.dest.as_str()));
+
+        // Add a comment, because the engine merges a secret's last line break with that of the file.
+        for template in &mut job.templates {
+            template.text += "\n#\n";
+        }
+        let results = self.run(&job, tree, &mut Vec::new());
+
+        let names = job.templates.iter().map(|template| template.dest.as_str());
+        let mut texts = BTreeMap::from_iter(names.zip(results));
+        dests.iter().map(|dest| texts.remove(*dest)?.ok()).collect()
+    }
+
+    pub(super) fn marks(&self) -> Option<&Marks> {
+        self.secrecy.as_ref().map(|secrecy| &secrecy.marks)
+    }
+
+    /// Returns whether the template in `key` may use the secret `name`.
+    pub(super) fn has_use(&self, key: &str, name: &str) -> bool {
+        let uses = self
+            .secrecy
+            .as_ref()
+            .and_then(|secrecy| secrecy.uses.get(key));
+        uses.is_some_and(|uses| uses.secrets.contains(name))
     }
 
     fn to_job(&self, hook: &Hook, target: &str, host: HostFacts) -> Result<Job, Fault> {
@@ -257,18 +317,41 @@ impl Secrecy {
         let prefix = layout::secrets_prefix(&service.site, &service.name);
         let mut masked = keys.clone();
         masked.retain(|key, _| !key.starts_with(&prefix));
+        let mut disguised = masked.clone();
+        let mut marked = masked.clone();
+        let mut marks = Marks::default();
 
         for name in &vars.secrets {
             let key = layout::secret_key(&service.site, &service.name, name);
-            let value = keys
+            let value: Option<VarValue> = keys
                 .get(&key)
                 .and_then(|json| serde_json::from_slice(json).ok());
-            let value = value.unwrap_or(VarValue::Text(String::new()));
+            let placeholder = value
+                .as_ref()
+                .unwrap_or(&VarValue::Null)
+                .to_placeholder(name);
 
-            let placeholder = value.to_placeholder(name).to_json();
+            let other = value
+                .as_ref()
+                .unwrap_or(&placeholder)
+                .map_scalars(&mut disguise);
+            let with_marks = value.map(|value| {
+                value.map_scalars(&mut |scalar| {
+                    let VarValue::Text(text) = scalar else {
+                        return scalar.clone();
+                    };
+                    VarValue::Text(marks.add(name, text))
+                })
+            });
+            disguised.insert(key.clone(), other.to_json().into());
+            marked.insert(
+                key.clone(),
+                with_marks.as_ref().unwrap_or(&placeholder).to_json().into(),
+            );
+
             keys.entry(key.clone())
-                .or_insert_with(|| placeholder.clone().into());
-            masked.insert(key, placeholder.into());
+                .or_insert_with(|| placeholder.to_json().into());
+            masked.insert(key, placeholder.to_json().into());
         }
 
         let mut uses = BTreeMap::new();
@@ -285,6 +368,9 @@ impl Secrecy {
 
         Ok(Self {
             tree: to_tree(hook, &masked),
+            disguised: to_tree(hook, &disguised),
+            marked: to_tree(hook, &marked),
+            marks,
             vars,
             uses,
         })
@@ -326,6 +412,24 @@ impl HostFaults {
         diagnostics.extend(definitions);
         diagnostics
     }
+}
+
+/// Returns another number, or a text of the same length that differs in every character.
+fn disguise(scalar: &VarValue) -> VarValue {
+    let text = scalar.to_text().unwrap_or_default();
+    if matches!(scalar, VarValue::Integer(_) | VarValue::Float(_)) {
+        let other = if text == "1" { "2" } else { "1" };
+        return VarValue::Integer(other.to_owned());
+    }
+
+    let replace = |letter: char| {
+        if letter.eq_ignore_ascii_case(&'x') {
+            'y'
+        } else {
+            'x'
+        }
+    };
+    VarValue::Text(text.chars().map(replace).collect())
 }
 
 /// Reads a template, and names it after the key that holds its text.

@@ -3,8 +3,8 @@
 use super::{Action, Plan, PlanInput, plan};
 use crate::fleet::history::WantedKeys;
 use crate::fleet::site::{SiteHost, SiteStatus, StoredSite};
-use crate::site::{Diagnostic, SourceFile, Sources, compile};
-use crate::template::site::{Layer, VarValue};
+use crate::site::{Diagnostic, SourceFile, Sources, SuppliedSecrets, compile};
+use crate::template::site::VarValue;
 
 const SITE: &str = "\
 name: live
@@ -21,7 +21,7 @@ struct Fleet {
     sources: Sources,
     stored: StoredSite,
     status: SiteStatus,
-    secrets: Layer,
+    secrets: SuppliedSecrets,
 }
 
 impl Fleet {
@@ -37,7 +37,7 @@ impl Fleet {
                 ..StoredSite::default()
             },
             status: SiteStatus::default(),
-            secrets: Layer::new(),
+            secrets: SuppliedSecrets::default(),
         };
         for name in ["w1", "w2", "w3"] {
             *fleet.host(name) = SiteHost {
@@ -64,7 +64,7 @@ impl Fleet {
 
         let (_, wanted) = fleet.try_plan().expect("a valid site");
         fleet.stored.keys = wanted.keys.into_iter().collect();
-        fleet.secrets.clear();
+        fleet.secrets.values.clear();
         fleet
     }
 
@@ -86,6 +86,7 @@ impl Fleet {
 
     fn supply(&mut self, password: &str) {
         self.secrets
+            .values
             .insert("password".to_owned(), VarValue::Text(password.to_owned()));
     }
 

@@ -11,6 +11,7 @@ use crate::agent::hook::site::{KeySource, SiteSettings, to_backend};
 use crate::api::Api;
 use crate::fleet::history::ByteString;
 use crate::fleet::site::{Assignments, SiteStatus, StoredSite, layout};
+use crate::site::content::Problem;
 use crate::site::{Check, Compiled, Diagnostic, Place};
 use crate::template::site::Backend;
 
@@ -150,6 +151,17 @@ impl ServiceVersion {
                 self.keys
                     .get_key_value(&layout::file_key(&self.site, &self.name, name))
             })
+    }
+
+    /// Returns the fault of the template or the file that has caused a problem.
+    pub(super) fn trace(&self, problem: &Problem<'_>) -> Option<Fault> {
+        let (key, source) = self.find_source(problem.file.dest)?;
+        Some(Fault {
+            key: key.clone(),
+            line: problem.find_source_line(&String::from_utf8_lossy(source)),
+            check: Some(problem.check),
+            message: problem.message.clone(),
+        })
     }
 
     pub(super) fn find_settings(&self, target: &str) -> Option<&SiteSettings> {

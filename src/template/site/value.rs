@@ -108,6 +108,23 @@ impl VarValue {
         text
     }
 
+    /// Returns this value with each text and number replaced, at any depth. Mappings keep their keys.
+    pub(crate) fn map_scalars(&self, replace: &mut impl FnMut(&Self) -> Self) -> Self {
+        match self {
+            Self::List(items) => {
+                Self::List(items.iter().map(|item| item.map_scalars(replace)).collect())
+            }
+            Self::Map(pairs) => {
+                let pairs = pairs
+                    .iter()
+                    .map(|(key, item)| (key.clone(), item.map_scalars(replace)));
+                Self::Map(pairs.collect())
+            }
+            Self::Integer(_) | Self::Float(_) | Self::Text(_) | Self::Date(_) => replace(self),
+            Self::Null | Self::Bool(_) | Self::Template(_) | Self::Unusable(_) => self.clone(),
+        }
+    }
+
     /// Returns why this value or one of its items cannot be used.
     pub(crate) fn find_unusable(&self) -> Option<&str> {
         for scalar in self.list_scalars() {
@@ -129,7 +146,7 @@ impl VarValue {
         templates
     }
 
-    fn list_scalars(&self) -> Vec<&Self> {
+    pub(crate) fn list_scalars(&self) -> Vec<&Self> {
         if let Self::List(items) = self {
             items.iter().flat_map(Self::list_scalars).collect()
         } else if let Self::Map(pairs) = self {

@@ -1,0 +1,181 @@
+"""A secret arrives as typed or is refused, and no unit makes it public. tests/system lets systemd judge random ones."""
+
+import re
+
+import pytest
+from fixture.sites import MISTAKE, NOT_EMPTY, UNIT, SiteDirectory, SiteFleet
+
+SERVICE = "/etc/systemd/system/app.service"
+ENVIRONMENT = "/etc/app/settings"
+READS_FILE = {f"{SERVICE}.d/a.conf": f"[Service]\nEnvironmentFile=-{ENVIRONMENT}\n"}
+QUADLET = "/etc/containers/systemd/db.container"
+PEM = "-----BEGIN KEY-----\nhunter2\n-----END KEY-----\n"
+
+
+@pytest.fixture
+def site(programs, folder):
+    site = SiteDirectory(programs, folder)
+    groups = {"web": {"hosts": ["w1"], "services": ["app"]}}
+    site.write("site.yaml", {"name": "production", "members": {"m1": "10.0.0.1"}, "groups": groups})
+    site.write("services/app/defaults.yml", {"url": "pg://u:{{ key }}@db", "path": "C:\\dir"})
+    return site
+
+
+def list_checks(site, files, source='key: "hunter2"', **settings):
+    """Render the files with the secrets in `source`, and return the checks that object."""
+    site.write_service("app", files, restart="app", secrets=["key"], **settings)
+    site.write("secrets", source if isinstance(source, str) else {"key": source[0]})
+    done = site.attempt("render", ".", "--secrets", "secrets")
+
+    printed = done.stdout + done.stderr
+    assert "hunter" not in printed
+    assert done.returncode == (MISTAKE if ": error: " in printed else 0), printed
+    return [name for name in re.findall(r"(?:error|warning): .*?(?:\[([\w-]+)\])?$", printed, re.MULTILINE) if name != "unused-secret"]
+
+
+@pytest.mark.parametrize("typed", ["+4912345", "12:30", "0x1F", "1_000", "yes", "true", "hunter #2", "&a hunter2", "[hunter2]"])
+def test_a_secret_that_yaml_alters_is_refused(site, typed):
+    assert list_checks(site, {"/srv/key.j2": "{{ key | quote }}"}, f"key: {typed}") == ["altered-secret"]
+    assert list_checks(site, {}, f"key: '{typed}'") == []
+
+
+def test_typed_secrets_keep_their_types(site):
+    template = "{% if key.tls %}no{% endif %}{{ key.port + 1 }} {{ key.users | join('+') }} {{ key.tls | to_json }}"
+    assert list_checks(site, {"/srv/key.j2": template}, "key:\n  tls: false\n  port: 1\n  users: [a, b]") == []
+    site.ctl("render", ".", "--secrets", "secrets", "--host", "w1", "--out", "../out")
+    assert (site.path / "../out/srv/key").read_text() == "2 a+b false"
+
+
+def test_a_secret_that_names_another_gets_a_warning(site):
+    assert list_checks(site, {}, "key: 'pg://u:{{ other }}@db'\nother: hunter2") == ["tag-in-secret"]
+    assert list_checks(site, {}, "key: '{{ .Labels }}'\nother: hunter2") == []
+
+
+@pytest.mark.parametrize(
+    ("path", "text"),
+    [
+        (SERVICE, UNIT.replace("infinity", "{{ key }}")),
+        (f"{SERVICE}.d/a.conf", "[Service]\nEnvironment=A={{ url | b64encode }}"),
+        (f"{SERVICE}.d/a.conf", "[Service]\nSetCredential=a:{{ key.split('t')[1] }}"),
+        (f"{SERVICE}.d/a.conf", "{{ key }}"),
+        ("/home/a/.config/systemd/user/b.service", "[Service]\nEnvironment=A={{ key }}"),
+        ("/etc/systemd/system.conf.d/a.conf", "[Manager]\nDefaultEnvironment=A={{ key }}"),
+        (QUADLET, "[Container]\nEnvironment=A={{ key }}"),
+    ],
+)
+def test_a_secret_in_a_unit_is_refused(site, path, text):
+    site.write(f"services/app/files{path}.j2", text)
+    site.write("services/app/service.yaml", "restart: app\nsecrets: [key]\n")
+    for secrets in {"key": "hunter2"}, None:
+        printed = site.ctl("render", ".", secrets=secrets, status=MISTAKE)
+        assert re.search(r"\.j2:\d: error: .*EnvironmentFile= or LoadCredential=.*\[secret-in-unit\]", printed), printed
+        assert "hunter" not in printed
+
+
+def test_a_unit_may_depend_on_a_secret_that_it_does_not_show(site):
+    text = "[Service]\n# {{ key | hash('sha256') }}\n{% if key %}LoadCredential=a:/srv/a\n{% endif %}SetCredentialEncrypted=b:{{ key }}"
+    assert list_checks(site, {f"{SERVICE}.d/a.conf.j2": text}) == []
+
+
+@pytest.mark.parametrize(
+    ("value", "secret", "is_altered"),
+    [
+        ("{{ key }}", "hunter\\2", True),
+        ("{{ key }}", PEM, True),
+        ("{{ key }}", "hunter2\n", True),
+        ("{{ key }}", "'hunter2'", True),
+        ("{{ key | trim }}", "hunter\\2\n", True),
+        ("{{ key.a[0] }}", {"a": ["hunter\\2"]}, True),
+        ("{{ url }}", "hunter\\2", True),
+        ('"{{ key | quote }}"', "hunter 2", True),
+        ("{{ key | to_json }}", "hunter\n2", True),
+        ("u:{{ key | quote }}", "", True),
+        ("{{ key | quote }}", "hunter\0", True),
+        ("{{ key }}", "hunter #2 'a' $b", False),
+        ("{{ key | quote }}", PEM + "\\'\"", False),
+        ("{{ url | quote }}", "hunter'\\2", False),
+        ("{{ key | to_json }}", ' hunter"2 ', False),
+        ("{{ key | trim }}", "hunter2\n", False),
+        ("{{ key.rstrip('\\n') }}", "hunter2\n", False),
+        ("{{ key | urlencode }}\nB={{ key | b64encode }}", "hunter\\2", False),
+        ("{{ key | to_json | quote }}", {"a": PEM}, False),
+        ('"--password {{ key | quote }}"', "hunter 2", False),
+        ("1\n{{ key }}", "B='hunter2'\nC=1\n", False),
+    ],
+)
+def test_a_secret_that_systemd_alters_is_refused(site, value, secret, is_altered):
+    checks = list_checks(site, {**READS_FILE, f"{ENVIRONMENT}.j2": f"A={value}\n"}, [secret])
+    assert checks == ["altered-environment-secret"] * is_altered
+
+
+@pytest.mark.parametrize(
+    ("unit", "path", "value", "checks"),
+    [
+        ({f"{SERVICE}.d/a.conf": "[Service]\nEnvironmentFile=%E/%N/*"}, ENVIRONMENT, "key", ["altered-environment-secret"]),
+        ({}, "/etc/default/db", "key", ["doubtful-environment-secret"]),
+        ({}, "/etc/db.conf", "key", []),
+        ({QUADLET: "[Container]\nEnvironmentFile=/etc/db.env"}, "/etc/db.env", "key", []),
+        ({QUADLET: "[Container]\nEnvironmentFile=/etc/db.env"}, "/etc/db.env", "key | quote", ["altered-environment-secret"]),
+    ],
+)
+def test_the_reader_of_a_file_decides(site, unit, path, value, checks):
+    assert list_checks(site, {**unit, f"{path}.j2": f"A={{{{ {value} }}}}\n"}, ["hunter\\2"]) == checks
+
+
+@pytest.mark.parametrize(
+    ("text", "is_doubtful"),
+    [
+        ("PORT=8000 # public", True), ("A={{ path }}", True), ("A=a\nb", True), ("A='a\nB=1", True), ("A-B=1", True),
+        ("# a \\\nB=1", True), ("A='a # \\b\nc: d'\nB=a#b\\\n c\n; d\nC={{ path | quote }}", False),
+    ],
+)
+def test_a_misread_value_that_is_no_secret_gets_a_warning(site, text, is_doubtful):
+    assert list_checks(site, {**READS_FILE, f"{ENVIRONMENT}.j2": f"{text}\n"}) == ["doubtful-environment-line"] * is_doubtful
+
+
+@pytest.mark.parametrize(
+    ("line", "checks"),
+    [
+        ("Environment=DB_URL=postgres://app:p%40ss@db/app", ["invalid-specifier"]),
+        ("ExecStop=/bin/date +%F", ["invalid-specifier"]),
+        ("Environment=FILTER=(uid=%s)", ["doubtful-specifier"]),
+        ("Environment=TOKEN=ab%hcd", ["doubtful-specifier"]),
+        ("ExecStop=/bin/date +%H:%m", ["doubtful-specifier"]),
+        ("Environment=A=%%40 B=%h/a C=%i-%H D=%(a)s E=100%\nMemoryMax=50%", []),
+        ("ExecStop=/opt/stop --password=${A}", ["secret-argument"]),
+        ("ExecStop=/bin/sh -c 'stop <<<$${A}'", []),
+    ],
+)
+def test_what_systemd_expands_in_a_unit(site, line, checks):
+    files = {**READS_FILE, f"{ENVIRONMENT}.j2": "A={{ key | quote }}\n", f"{SERVICE}.d/b.conf": f"[Service]\n{line}\n"}
+    assert list_checks(site, files) == checks
+
+
+def test_stored_secrets_are_checked_with_each_change(programs, processes):
+    fleet = SiteFleet(programs, processes)
+    [host] = fleet.start_site(["w1"])
+    fleet.write_groups({"web": {"hosts": ["w1"], "services": ["app"]}})
+
+    def write(value):
+        fleet.write_service("app", {**READS_FILE, f"{ENVIRONMENT}.j2": f"A={value}\n"}, restart="app", secrets=["key"])
+
+    # The secret changes, and the template does not.
+    write("{{ key }}")
+    fleet.apply(secrets={"key": "hunter2"})
+    assert "{{ key | quote }}" in fleet.ctl("apply", ".", secrets={"key": "hunter\\2"}, status=MISTAKE)
+    assert host.read(ENVIRONMENT) == "A=hunter2\n"
+
+    # A comment is only worth a warning while it changes nothing.
+    fleet.write("secrets", "key: hunter2 # since May")
+    assert "[altered-stored-secret]" in fleet.ctl("plan", ".", "--secrets", "secrets", "--strict")
+    fleet.write("secrets", "key: hunter3 # since June")
+    assert "[altered-secret]" in fleet.ctl("apply", ".", "--secrets", "secrets", status=MISTAKE)
+
+    # The template changes, and the secret does not. A role that may not read the secret learns nothing about it.
+    write("{{ key | quote }}")
+    fleet.apply(secrets={"key": "hunter\\2"})
+    write("{{ key }}")
+    assert "[altered-environment-secret]" in fleet.ctl("apply", ".", status=MISTAKE)
+    assert "altered" not in fleet.add_client("reviewer", "production.plan").ctl("plan", ".", status=NOT_EMPTY)
+    assert host.read(ENVIRONMENT) == "A='hunter\\2'\n"
+    assert not any("hunter" in output for output in fleet.transcript)

@@ -1,6 +1,6 @@
 //! Reads the settings of `ansible.cfg` that change what a template prints.
 
-use super::diagnostic::Findings;
+use super::findings::Findings;
 use super::sources::{ANSIBLE_CONFIG, Sources};
 use crate::template::site::VarValue;
 

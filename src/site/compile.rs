@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 
 use super::checks::{Check, Policy, Release};
-use super::diagnostic::{Diagnostic, Findings};
+use super::diagnostic::Diagnostic;
 use super::document::Names;
 use super::failure::{HostFailure, Origins};
+use super::findings::Findings;
 use super::hook::format_hook;
 use super::inventory::{Header, Inventory};
 use super::paths::Content;
@@ -17,7 +18,7 @@ use super::service::{Service, read_services};
 use super::sources::{SITE_FILE, Sources};
 use super::undefined::UnusedVariable;
 use super::variables::{Variables, locate_computed, read_mappings, refuse_encrypted};
-use super::{conflicts, foreign, siblings, slips, unread};
+use super::{conflicts, folding, foreign, siblings, slips, unread};
 use crate::fleet::history::{APPLY_BYTES_MAX, ByteString};
 use crate::fleet::site::{Assignment, Assignments, layout};
 use crate::template::sandbox::Batch;
@@ -75,6 +76,9 @@ pub(crate) fn compile(sources: &Sources) -> Result<Compiled, Vec<Diagnostic>> {
     let others = Inventory::read_others(sources);
     findings.ignore(foreign::list_files(sources, &inventory, &others));
     let services = read_services(sources, &mut findings);
+    for service in services.values() {
+        folding::check(service, &mut findings);
+    }
     findings.check()?;
 
     let variables = Variables::read(sources, &inventory, &others, &mut findings);

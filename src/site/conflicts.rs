@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::checks::Check;
-use super::diagnostic::Findings;
+use super::findings::Findings;
 use super::inventory::{Header, parse_member_address};
 use super::paths::{Content, ManagedPath};
 use super::resolve::Resolved;

@@ -1,11 +1,8 @@
 //! Errors and warnings about a site, each with its file and line.
 
-use std::collections::BTreeSet;
 use std::fmt;
 
-use super::checks::{Check, Extent, Policy, Release};
-use super::document::read_names;
-use crate::yaml::node::Node;
+use super::checks::{Check, Release};
 use crate::yaml::report::escape_controls;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,15 +13,6 @@ pub(crate) struct Diagnostic {
     /// The check that has found the mistake. An error in the format, or a failure on a host, has none.
     pub(crate) check: Option<Check>,
     pub(crate) message: String,
-}
-
-/// The diagnostics found so far. A step reports all its mistakes, instead of stopping at the first.
-#[derive(Default)]
-pub(super) struct Findings {
-    diagnostics: Vec<Diagnostic>,
-    ignored_files: BTreeSet<String>,
-    /// The exemptions read so far. They also apply to earlier diagnostics.
-    pub(super) policy: Policy,
 }
 
 impl Diagnostic {
@@ -83,61 +71,6 @@ impl fmt::Display for Diagnostic {
         match self.check {
             Some(check) => write!(f, " [{}]", check.name()),
             None => Ok(()),
-        }
-    }
-}
-
-impl Findings {
-    /// Drops all further diagnostics about these files.
-    pub(super) fn ignore(&mut self, files: BTreeSet<String>) {
-        self.ignored_files.extend(files);
-    }
-
-    /// Exempts `extent` from the checks in the setting `allow` of `section`.
-    pub(super) fn read_allow(&mut self, section: &Node, extent: &Extent) {
-        let names = read_names(section, "allow");
-        for check in Check::list_allowable().filter(|check| names.contains_key(check.name())) {
-            self.policy.allow(check, extent.clone());
-        }
-    }
-
-    pub(super) fn report(
-        &mut self,
-        check: Check,
-        file: &str,
-        line: usize,
-        message: impl Into<String>,
-    ) {
-        self.add(Diagnostic::new(check, file, line, message));
-    }
-
-    /// Adds an error in the format.
-    pub(super) fn error(&mut self, file: &str, line: usize, message: impl Into<String>) {
-        self.add(Diagnostic::error(file, line, message));
-    }
-
-    /// Adds an error where a value was expected, and returns `None` in its place.
-    pub(super) fn reject<T>(
-        &mut self,
-        file: &str,
-        line: usize,
-        message: impl Into<String>,
-    ) -> Option<T> {
-        self.error(file, line, message);
-        None
-    }
-
-    /// Returns the warnings in order, or fails with all diagnostics if one of them is an error.
-    pub(super) fn check(&self) -> Result<Vec<Diagnostic>, Vec<Diagnostic>> {
-        let mut sorted = self.diagnostics.clone();
-        sorted.sort();
-        sorted.dedup();
-        self.policy.judge(sorted)
-    }
-
-    fn add(&mut self, diagnostic: Diagnostic) {
-        if !self.ignored_files.contains(&diagnostic.file) {
-            self.diagnostics.push(diagnostic);
         }
     }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::checks::Check;
-use super::diagnostic::Findings;
+use super::checks::{Check, Extent};
+use super::findings::Findings;
 use super::settings::{Kind, Setting, Shape, has_template};
 use super::sources::Sources;
 use super::syntax::{find_missing_colon, find_open_bracket};
@@ -213,6 +213,14 @@ impl Document {
 
     fn find_tag(&self, node: &Node) -> Option<&str> {
         self.tags.get(&node.position).map(String::as_str)
+    }
+}
+
+/// Exempts `extent` from the checks in the setting `allow` of `section`.
+pub(super) fn read_exemptions(section: &Node, extent: &Extent, findings: &mut Findings) {
+    let names = read_names(section, "allow");
+    for check in Check::list_allowable().filter(|check| names.contains_key(check.name())) {
+        findings.policy.allow(check, extent.clone());
     }
 }
 

@@ -1,7 +1,7 @@
 //! Warns of commands whose lines YAML joins. The shell would get the second command as arguments of the first.
 
 use super::checks::Check;
-use super::diagnostic::Findings;
+use super::findings::Findings;
 use super::service::{Field, Service};
 use super::settings::Kind;
 
@@ -27,11 +27,11 @@ impl Word {
     }
 }
 
-/// Checks the commands of a service. `document` is the text of its `service.yaml`.
-pub(super) fn check(service: &Service<'_>, document: &str, findings: &mut Findings) {
+/// Checks the commands of a service.
+pub(super) fn check(service: &Service<'_>, findings: &mut Findings) {
     for field in &service.fields {
         if matches!(field.kind, Kind::Command | Kind::Health)
-            && let Some(line) = find_fold(field, document)
+            && let Some(line) = find_fold(field, &service.text)
         {
             let name = field.name;
             let message = format!(

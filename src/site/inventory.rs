@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::checks::{Extent, Release};
-use super::diagnostic::Findings;
-use super::document::{Document, Names, read_names, read_pairs};
+use super::document::{Document, Names, read_exemptions, read_names, read_pairs};
+use super::findings::Findings;
 use super::settings::{Kind, SITE, SITE_REQUIRED};
 use super::sources::{Sources, is_yaml};
 use crate::cluster::{Address, InvalidAddress};
@@ -95,7 +95,7 @@ impl Inventory {
             inventory.name_line = name.position.line;
         }
 
-        findings.read_allow(root, &Extent::Site);
+        read_exemptions(root, &Extent::Site, findings);
         let checks = root.get("checks").and_then(Node::scalar);
         inventory.checks = checks.and_then(Release::parse).unwrap_or_default();
 

@@ -7,8 +7,9 @@ use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use super::diagnostic::{Diagnostic, Findings};
+use super::diagnostic::Diagnostic;
 use super::document::Document;
+use super::findings::Findings;
 use super::inventory::{Header, Inventory};
 use super::schema::SITE_SCHEMA;
 use super::sources::{ANSIBLE_CONFIG, SITE_FILE, SourceFile, Sources, is_leftover, is_yaml};

@@ -3,7 +3,7 @@
 //! Reading one is an error, but `default` and `is defined` hide that, and the file then lacks a part.
 
 use super::checks::Check;
-use super::diagnostic::Findings;
+use super::findings::Findings;
 use super::spelling::count_mentions;
 use super::variables::is_defined;
 use crate::template::site::{SiteVars, Uses, is_reserved};

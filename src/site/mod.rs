@@ -14,6 +14,7 @@ mod content;
 mod diagnostic;
 mod document;
 mod failure;
+mod findings;
 mod folding;
 mod foreign;
 mod hook;

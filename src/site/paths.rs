@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::checks::{Check, Extent};
-use super::diagnostic::{Findings, find_line};
-use super::document::{Document, read_pairs};
+use super::diagnostic::find_line;
+use super::document::{Document, read_exemptions, read_pairs};
+use super::findings::Findings;
 use super::settings::{Kind, is_path};
 use super::sources::{SourceFile, Sources, find_invalid_line, is_leftover};
 use crate::fleet::site::is_sandboxed;
@@ -82,10 +83,10 @@ fn read_allow(
 ) {
     let nodes = section.children().chain([key]);
     let lines = BTreeSet::from_iter(nodes.map(|node| node.position.line));
-    findings.read_allow(section, &Extent::Lines(file.to_owned(), lines));
+    read_exemptions(section, &Extent::Lines(file.to_owned(), lines), findings);
 
     if let Some(path) = path.filter(|path| matches!(path.content, Content::File { .. })) {
-        findings.read_allow(section, &Extent::File(path.file.clone()));
+        read_exemptions(section, &Extent::File(path.file.clone()), findings);
     }
 }
 

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::checks::Check;
-use super::diagnostic::{Findings, find_line};
+use super::diagnostic::find_line;
+use super::findings::Findings;
 use super::inventory::Inventory;
 use super::paths::Content;
 use super::service::{Field, Service};

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::checks::{Check, Extent};
-use super::diagnostic::Findings;
-use super::document::{Document, Names, read_names, read_pairs};
-use super::folding;
+use super::document::{Document, Names, read_exemptions, read_names, read_pairs};
+use super::findings::Findings;
 use super::paths::{Content, Paths, read_paths};
 use super::settings::{Kind, NAME_RULE, PATH, SERVICE, Setting, Shape};
 use super::sources::{Sources, is_ignored};
@@ -24,7 +23,7 @@ pub(super) struct Service<'s> {
     pub(super) name: &'s str,
     /// The path of `service.yaml`.
     pub(super) file: String,
-    text: String,
+    pub(super) text: String,
     pub(super) fields: Vec<Field>,
     pub(super) secrets: Names,
     pub(super) paths: Paths<'s>,
@@ -88,7 +87,11 @@ impl<'s> Service<'s> {
         let directory = format!("services/{name}");
         let file = format!("{directory}/service.yaml");
         let document = Document::read(sources, &file, SERVICE, true, findings)?;
-        findings.read_allow(&document.root, &Extent::Directory(directory.clone()));
+        read_exemptions(
+            &document.root,
+            &Extent::Directory(directory.clone()),
+            findings,
+        );
 
         let mut fields = list_fields(&document, "", &document.root, SERVICE);
         for (key, section) in read_pairs(&document.root, "files") {
@@ -117,7 +120,6 @@ impl<'s> Service<'s> {
         service.check_packaged_unit(findings);
         service.check_prepare(findings);
         service.check_placeholder(findings);
-        folding::check(&service, &service.text, findings);
         Some(service)
     }
 

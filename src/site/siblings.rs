@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::checks::Check;
-use super::diagnostic::Findings;
+use super::findings::Findings;
 use super::inventory::Inventory;
 use super::resolve::Resolved;
 use super::sources::Sources;

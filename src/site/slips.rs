@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::checks::Check;
-use super::diagnostic::Findings;
+use super::findings::Findings;
 use super::settings::GROUP;
 use super::sources::Sources;
 use super::spelling::is_misspelling;

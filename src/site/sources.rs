@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::diagnostic::Findings;
+use super::findings::Findings;
 use super::spelling::count_mentions;
 use crate::util::user_file;
 

@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use super::checks::Check;
 use super::content::decode;
-use super::diagnostic::{Findings, find_line};
+use super::diagnostic::find_line;
+use super::findings::Findings;
 use super::paths::Content;
 use super::service::{Field, Service};
 use super::settings::Kind;

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use super::checks::{Check, Extent};
 use super::content::{find_unit_type, is_crontab, strip_unit_directory};
-use super::diagnostic::Findings;
+use super::findings::Findings;
 use super::paths::Content;
 use super::service::Service;
 use super::settings::Kind;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::ansible_config;
 use super::checks::Check;
-use super::diagnostic::Findings;
 use super::document::read_pairs;
+use super::findings::Findings;
 use super::inventory::{ALL, Inventory};
 use super::sources::{Sources, is_ignored};
 use crate::template::site::{Layer, SiteVars, TargetVars, VarValue, is_reserved, read_layer};

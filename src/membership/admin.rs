@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use super::AdmissionPolicy;
 use super::client::send_to_leader;
 use super::coordinator_access::CoordinatorAccess;
-use super::replacement::MemberKeyring;
+use super::keyring::MemberKeyring;
 use super::reports::Reports;
 use super::requests::AdminRequest;
 use crate::cluster::reconfiguration::MemberChange;

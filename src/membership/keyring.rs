@@ -21,6 +21,13 @@ use crate::wal::{RealDisk, StorageError, random_bytes};
 /// The format version of the file in the data directory.
 const FORMAT: u64 = 1;
 
+/// The keyring of a member, and the disk on which it is saved.
+#[derive(Clone)]
+pub(crate) struct MemberKeyring {
+    pub(crate) keyring: Arc<Keyring>,
+    pub(crate) disk: RealDisk,
+}
+
 /// The secrets of this host, for its certificates and its join proofs.
 pub(crate) struct Keyring {
     pub(crate) tls: Arc<MemberTls>,

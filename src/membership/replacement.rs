@@ -17,20 +17,25 @@ use tracing::info;
 
 use super::Administration;
 use super::client::FORWARD_TIMEOUT;
-use super::keyring::Keyring;
+use super::keyring::MemberKeyring;
 use super::requests::decode_response;
 use crate::cluster::secret::Secret;
 use crate::cluster::{ClusterVersion, Member, Refusal, RefusalKind};
-use crate::wal::RealDisk;
 
 /// The first byte of such a request on an administration link.
 pub(super) const SECRETS: u8 = 18;
 
-/// The keyring of a member, and the disk on which it is saved.
-#[derive(Clone)]
-pub(crate) struct MemberKeyring {
-    pub(crate) keyring: Arc<Keyring>,
-    pub(crate) disk: RealDisk,
+/// The reason why a member has not listed its secrets, as a sentence about that member.
+#[derive(Debug, thiserror::Error)]
+enum AskError {
+    #[error("it is unreachable, so start or remove it")]
+    Unreachable,
+    #[error("its release is older than 0.6.0, so upgrade it")]
+    OldRelease,
+    #[error(transparent)]
+    Refused(Refusal),
+    #[error(transparent)]
+    Malformed(#[from] serde_json::Error),
 }
 
 /// The secrets of all members, each named by the id of its CA.
@@ -120,7 +125,7 @@ impl Administration {
                 id: member.id.to_string(),
                 name: member.name,
                 peer_url: member.peer_url,
-                error: cas.as_ref().err().cloned(),
+                error: cas.as_ref().err().map(ToString::to_string),
                 cas: cas.unwrap_or_default(),
             }
         });
@@ -135,8 +140,8 @@ impl Administration {
         }
     }
 
-    /// Returns the CAs of a member, or the reason for a failure as a sentence about that member.
-    async fn ask_member(&self, member: &Member, content: &[u8]) -> Result<Vec<String>, String> {
+    /// Returns the CAs of a member.
+    async fn ask_member(&self, member: &Member, content: &[u8]) -> Result<Vec<String>, AskError> {
         let response = if member.id == self.local.id {
             self.handle_secrets(content).await
         } else {
@@ -147,16 +152,14 @@ impl Administration {
             let response = asking.await.map(|(response, _)| response);
 
             let decoded = response.as_deref().and_then(decode_response);
-            let (json, _) = decoded.ok_or("it is unreachable, so start or remove it")?;
+            let (json, _) = decoded.ok_or(AskError::Unreachable)?;
             json.map(Bytes::copy_from_slice)
         };
 
         match response {
-            Ok(json) => serde_json::from_slice(&json).map_err(|error| error.to_string()),
-            Err(refusal) if refusal.kind() == RefusalKind::Invalid => Err(String::from(
-                "its release is older than 0.6.0, so upgrade it",
-            )),
-            Err(refusal) => Err(refusal.to_string()),
+            Ok(json) => Ok(serde_json::from_slice(&json)?),
+            Err(refusal) if refusal.kind() == RefusalKind::Invalid => Err(AskError::OldRelease),
+            Err(refusal) => Err(AskError::Refused(refusal)),
         }
     }
 

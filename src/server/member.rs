@@ -25,9 +25,9 @@ use crate::consensus::{End, Handle, Running, Settings, Start};
 use crate::fleet::report::own::Reporter;
 use crate::host::{Failure, systemd};
 use crate::http::{Endpoint, MemberDescription, Pages, PeerPages, Port, ServerMetrics};
+use crate::membership::keyring::MemberKeyring;
 use crate::membership::members_file::read_own_record;
 use crate::membership::presence::PresenceHandler;
-use crate::membership::replacement::MemberKeyring;
 use crate::membership::reports::Reports;
 use crate::membership::{
     Administration, AdmissionPolicy, Answers, Membership, PeerAccess, keep_members,

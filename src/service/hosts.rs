@@ -395,7 +395,9 @@ impl Service {
                 return self.enrol(application, claims.into()).await.map(|()| None);
             }
             Err(error @ HostError::Refused(HostRefusal::UnknownKey)) => {
-                let grant = self.redeem_voucher(application).ok_or(error)?;
+                let grant = self
+                    .redeem_voucher(*key, name, &application.endorsements)
+                    .ok_or(error)?;
                 return self.enrol(application, grant).await.map(|()| None);
             }
             Err(error) => {

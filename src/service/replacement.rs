@@ -3,6 +3,7 @@
 //! The log has only the ids of CAs. The request handler must check for [`Need::ChangeCluster`](crate::access::Need) first.
 
 use std::collections::BTreeSet;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,8 @@ use crate::cluster::ClusterVersion;
 use crate::cluster::join_token::{P256Key, ShortId};
 use crate::cluster::secret::Secret;
 use crate::host::log_limit::RepeatFilter;
-use crate::membership::replacement::{MemberKeyring, MemberSecrets, SecretList};
+use crate::membership::keyring::MemberKeyring;
+use crate::membership::replacement::{MemberSecrets, SecretList};
 use crate::util::tick::wait_for_tick;
 
 /// The longest time for which a member accepts a secret after it has applied the entry that drops it.
@@ -86,8 +88,8 @@ impl Service {
             if followed != Some(count) {
                 match self.drop_recorded_secrets().await {
                     Ok(()) => followed = Some(count),
-                    Err(error) if warnings.is_new(&error) => {
-                        warn!(error, "dropped secrets not recorded in the data directory");
+                    Err(error) if warnings.is_new(&error.to_string()) => {
+                        warn!(%error, "dropped secrets not recorded in the data directory");
                     }
                     Err(_) => {}
                 }
@@ -97,7 +99,7 @@ impl Service {
     }
 
     /// Removes the secrets that the cluster has dropped so far from this member's keyring.
-    pub(crate) async fn drop_recorded_secrets(&self) -> Result<(), String> {
+    pub(crate) async fn drop_recorded_secrets(&self) -> io::Result<()> {
         let registrar = self.registrar().ok();
         let own = registrar.and_then(|registrar| registrar.administration.keyring.clone());
         let Some(MemberKeyring { keyring, disk }) = own else {
@@ -106,9 +108,8 @@ impl Service {
 
         let dropped = self.hosts().cas.dropped;
         spawn_blocking(move || keyring.drop_secrets(&dropped, &disk))
-            .await
-            .map_err(|error| error.to_string())?
-            .map_err(|error| error.to_string())
+            .await?
+            .map_err(io::Error::other)
     }
 
     /// Records the secrets on which a majority of the members agrees, so that the cluster also drops a secret that the

@@ -3,7 +3,6 @@
 //! A *voucher* repeats the claims of that token under the current secret, for one key and one name. The worker stores it and
 //! sends it back among its endorsements, which workers of all releases treat as opaque text.
 
-use super::hosts::Application;
 use super::{Service, unix_time};
 use crate::access::hosts::{KeyId, TokenValidity};
 use crate::cluster::join_token::{Claims, ShortId};
@@ -62,14 +61,20 @@ impl Service {
         Some(format!("{PREFIX}{claims} {mac}"))
     }
 
-    /// Returns the claims of the applicant's voucher, if it is valid.
-    pub(super) fn redeem_voucher(&self, application: &Application) -> Option<Grant> {
-        let mut endorsements = application.endorsements.iter();
-        let voucher = endorsements.find_map(|text| text.strip_prefix(PREFIX))?;
+    /// Returns the claims of the voucher among a worker's endorsements, if it is valid.
+    pub(super) fn redeem_voucher(
+        &self,
+        key: KeyId,
+        name: &str,
+        endorsements: &[String],
+    ) -> Option<Grant> {
+        let voucher = endorsements
+            .iter()
+            .find_map(|text| text.strip_prefix(PREFIX))?;
         let (claims, mac) = voucher.rsplit_once(' ')?;
 
         let tls = &self.registrar().ok()?.tls;
-        if !tls.has_vouched(application.key, &application.name, claims, mac) {
+        if !tls.has_vouched(key, name, claims, mac) {
             return None;
         }
 

@@ -13,8 +13,10 @@ mod tests;
 use bytes::Bytes;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue, LOCATION, RETRY_AFTER};
 use hyper::{Response, StatusCode};
+use serde::Serialize;
 
 use super::http1::body::Body;
+use super::v2::json::encode;
 use super::v2::nodes;
 use crate::cluster::ClusterId;
 use crate::service::{Clock, Position};
@@ -143,6 +145,13 @@ pub(super) fn text(text: impl Into<Bytes>) -> Reply {
 /// Returns a response of JSON.
 pub(super) fn json(text: impl Into<Bytes>) -> Reply {
     whole(StatusCode::OK, JSON, text)
+}
+
+/// Returns `value` as JSON with a line end.
+pub(super) fn json_line(value: &impl Serialize) -> Reply {
+    let mut line = encode(value);
+    line.extend_from_slice(b"\n");
+    json(line)
 }
 
 /// Returns the response of `/health`.

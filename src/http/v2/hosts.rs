@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use hyper::body::Incoming;
 use hyper::{Method, Request};
-use serde::Serialize;
 use tracing::info;
 
-use super::{json, secrets};
+use super::secrets;
 use crate::access::Author;
 use crate::access::hosts::{HostChange, HostRefusal, Hosts, KeyId};
 use crate::cluster::join_token::{P256Key, ShortId};
@@ -186,7 +185,7 @@ pub(crate) async fn check_in(
         .await;
     super::fleet::note_check_in(api, source, &application, result.as_ref().err());
     match result {
-        Ok(warning) => respond(&Verdict {
+        Ok(warning) => reply::json_line(&Verdict {
             cas: api.service.cas().iter().map(P256Key::to_string).collect(),
             endorsements: api.service.endorse(key),
             message: warning.as_ref().map(HostError::to_string),
@@ -235,7 +234,7 @@ async fn add_client(api: &ApiState, name: &str, body: &[u8]) -> Reply {
     match api.service.add_client(name, role.clone(), key, ttl).await {
         Ok(issued) => {
             info!(name, role, ttl, "client enrolled");
-            respond(&issued)
+            reply::json_line(&issued)
         }
         Err(error) => reply::refused_host(&error),
     }
@@ -243,7 +242,7 @@ async fn add_client(api: &ApiState, name: &str, body: &[u8]) -> Reply {
 
 fn export_cas(api: &ApiState) -> Reply {
     match api.service.export_cas() {
-        Ok(ca) => respond(&Issued {
+        Ok(ca) => reply::json_line(&Issued {
             certificate: None,
             ca,
         }),
@@ -259,7 +258,7 @@ async fn list(api: &ApiState) -> Reply {
         last_used: api.service.find_last_use(host).and_then(to_timestamp),
         ..ListedHost::new(name, host, now)
     });
-    respond(&HostList {
+    reply::json_line(&HostList {
         hosts: listed.collect(),
         tokens: Some(list_tokens(api, hosts.clone())),
         dropped_cas: hosts.cas.dropped.iter().map(ShortId::to_string).collect(),
@@ -292,10 +291,4 @@ fn list_tokens(api: &ApiState, mut hosts: Hosts) -> Vec<ListedToken> {
         }
     });
     listed.collect()
-}
-
-pub(super) fn respond(value: &impl Serialize) -> Reply {
-    let mut json = json::encode(value);
-    json.extend_from_slice(b"\n");
-    reply::json(json)
 }

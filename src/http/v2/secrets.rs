@@ -1,6 +1,5 @@
 //! `/v2/secrets`: the replacement of the cluster's secret, with managed TLS.
 
-use super::hosts::respond;
 use crate::cluster::join_token::ShortId;
 use crate::cluster::secret::Secret;
 use crate::http::ApiState;
@@ -10,7 +9,7 @@ use crate::membership::replacement::{CurrentSecret, NextSecret};
 /// Lists the secrets of each member, by the ids of their CAs.
 pub(super) async fn list(api: &ApiState) -> Reply {
     match api.service.list_secrets().await {
-        Ok(list) => respond(&list),
+        Ok(list) => reply::json_line(&list),
         Err(error) => reply::refused_host(&error),
     }
 }

@@ -364,6 +364,7 @@ impl Run {
                     && owned::is_restoring_undo(last, &plan.state, plan.prunes(), wanted)
                 {
                     prepared.removals.undone_since = Some(last.since);
+                    prepared.removals.may_have_later_changes = !last.is_automatic;
                 }
             }
 

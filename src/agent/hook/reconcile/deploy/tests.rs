@@ -694,6 +694,30 @@ fn only_the_undo_of_the_displacing_change_restores() {
 }
 
 #[test]
+fn the_undo_of_an_older_change_does_not_restore_a_path_that_a_later_change_has_left() {
+    let mut host = Host::new(&["later", "undone"]);
+    let mut expected = host.read();
+    let rewrite = |name: &str| {
+        (
+            PathBuf::from(name),
+            (Content::File("new".into()), Some(0o600)),
+        )
+    };
+
+    for names in [&["undone"][..], &["undone", "later"], &["undone"]] {
+        let paths = Paths::from_iter(names.iter().copied().map(rewrite));
+        host.change(&paths, Course::Passes).expect("applied");
+    }
+    let mut left = host.read();
+    left.remove(&PathBuf::from("undone"));
+    expected.extend(left);
+
+    host.removals.undone_since = Some(5);
+    host.removals.may_have_later_changes = true;
+    assert_eq!(host.apply(&[]), expected);
+}
+
+#[test]
 fn a_restoration_waits_with_the_removals_and_spares_later_files() {
     let (mut host, mut expected) = displace(Course::Passes);
     let displaced = host.read();

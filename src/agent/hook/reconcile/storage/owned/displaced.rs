@@ -202,7 +202,9 @@ impl OwnedPaths {
     ) -> Vec<Restoration> {
         let mut undone = Vec::from_iter(&self.paths);
         undone.retain(|(_, path)| {
-            path.state != PathState::Spared && path.is_displacement_undone(removals)
+            let has_left_earlier = removals.may_have_later_changes && path.state == PathState::Left;
+            let must_stay = has_left_earlier || path.state == PathState::Spared;
+            !must_stay && path.is_displacement_undone(removals)
         });
         if undone.is_empty() {
             return Vec::new();

@@ -55,6 +55,9 @@ pub(crate) struct Removals {
     /// The first index of an undone change. The paths that were created since then are removed
     /// even without `prune`, and those that were displaced are restored.
     pub(crate) undone_since: Option<u64>,
+    /// Whether changes that stay in effect may have followed the undone change. The paths that
+    /// have left the hook before the undo are then not restored.
+    pub(crate) may_have_later_changes: bool,
 }
 
 /// The content of `NAME.paths`.

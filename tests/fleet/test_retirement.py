@@ -3,7 +3,7 @@
 import json
 
 import pytest
-from fixture.backends import Site
+from fixture.backends import QUICK_ANNOUNCER, Site
 from fixture.fleet import write_private
 from fixture.hook_group import HOOKS, OTHER_HOOKS, HookGroup
 from fixture.processes import wait_for
@@ -208,3 +208,33 @@ def test_a_host_keeps_an_instance_that_the_remaining_hosts_need(programs, proces
     for backend in failed, *others:
         backend.hook_file.unlink()
     wait_for(lambda: not any(backend.file.exists() for backend in site.backends), "the hook leaves all hosts")
+
+
+def test_a_manual_undo_that_restores_a_file_keeps_an_instance_that_the_other_host_needs(programs, processes):
+    pair = HookGroup(programs, processes, "v2", size=2)
+    leaving, keeper = pair.hosts
+    leaving.file.write_text("packaged")
+    for host in pair.hosts:
+        announce = ["announce", *QUICK_ANNOUNCER, "--check", "test ! -e down", f"/services/web/{host.name}", host.name]
+        processes.start(f"{host.name}-announcer", *host.etcdctl, *announce, cwd=host.folder)
+    wait_for(lambda: pair.attempt("ls", "/services/web").stdout.count("/services/web/") == 2, "both are announced", interval=0.5)
+
+    # The second host has the hook as a file, so the undo does not take it away there.
+    hook = pair.to_hook(services=["web"], prune=True)
+    pair.ctl("apply", pair.commit(None))
+    keeper.kill()
+    (keeper.folder / "hooks.d/hooks-from").unlink()
+    write_private(keeper.hook_file, hook)
+    keeper.start().wait_until_settled("A1")
+    pair.ctl("apply", pair.commit(hook))
+    leaving.wait_until_settled("A1")
+
+    fault = keeper.flag("down")
+    wait_for(lambda: "/services/web/w2" not in pair.ctl("ls", "/services/web"), "the instance fails", interval=0.5)
+    change = json.loads(pair.ctl("-o", "json", "history", HOOKS))["changes"][0]
+    pair.ctl("undo", str(change["id"]), "--force")
+    wait_for(lambda: "needs 1 healthy, and has 0" in pair.ctl("host", "show", "w1"), "the retirement waits", interval=0.5)
+    assert leaving.read() == "A1"
+
+    fault.unlink()
+    wait_for(lambda: leaving.read() == "packaged", "the repair lets the host restore its file")

@@ -6,6 +6,7 @@ use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 
+use crate::agent::hook::reconcile::Undo;
 use crate::agent::hook::schema::directory::check_private_file;
 use crate::agent::hook::schema::file::{Hook, KeySource, parse};
 use crate::host::atomic_file;
@@ -67,6 +68,8 @@ pub(super) enum State {
     /// The removal was deliberate. `units` is set before the first step that changes the host.
     Retiring {
         undone_since: Option<u64>,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_undo_manual: bool,
         units: Option<Vec<String>>,
     },
     /// The remaining files stay. The note exists only to warn of them, or of a missed reload.
@@ -74,10 +77,15 @@ pub(super) enum State {
 }
 
 impl State {
-    pub(super) fn retiring(undone_since: Option<u64>) -> Self {
+    pub(super) fn retiring(undo: Option<Undo>) -> Self {
+        Self::retiring_units(undo, None)
+    }
+
+    pub(super) fn retiring_units(undo: Option<Undo>, units: Option<Vec<String>>) -> Self {
         Self::Retiring {
-            undone_since,
-            units: None,
+            undone_since: undo.map(|undo| undo.since),
+            is_undo_manual: undo.is_some_and(|undo| !undo.is_automatic),
+            units,
         }
     }
 }

@@ -212,13 +212,18 @@ impl RemovalTask {
         }
         let State::Retiring {
             undone_since,
+            is_undo_manual,
             units: begun,
         } = self.note.state.clone()
         else {
             return Ok(());
         };
 
-        self.retire(undone_since, begun).await?;
+        let undo = undone_since.map(|since| Undo {
+            since,
+            is_automatic: !is_undo_manual,
+        });
+        self.retire(undo, begun).await?;
         Box::pin(self.note_running_unit()).await;
         Ok(())
     }
@@ -240,7 +245,7 @@ impl RemovalTask {
     /// Retires the hook. `begun` has the units of an earlier attempt that has changed the host.
     async fn retire(
         &mut self,
-        mut undone_since: Option<u64>,
+        mut undo: Option<Undo>,
         begun: Option<Vec<String>>,
     ) -> Result<(), RemovalError> {
         let find_condition = |name: &str| self.notify.find_condition(name);
@@ -253,12 +258,12 @@ impl RemovalTask {
             self.check_fleet_order().await?;
             if let (Some(site), None) = (self.hook.site_name(), &begun) {
                 let asking = find_undo_in_site(&self.client, site, &self.name);
-                undone_since = self.to_undone_since(asking.await.map_err(RemovalError::Order)?);
-                self.note.state = State::retiring(undone_since);
+                undo = self.select_restoring(asking.await.map_err(RemovalError::Order)?);
+                self.note.state = State::retiring(undo);
             }
 
             self.stop_following().await;
-            self.retirement = self.open(undone_since)?;
+            self.retirement = self.open(undo.map(|undo| undo.since))?;
             self.show_start();
         }
         let mut query = self.to_query();
@@ -288,8 +293,8 @@ impl RemovalTask {
         query.services = retirement.list_affected(&stopping);
         // A unit that is down has no reason to wait for other hosts.
         query.restarts = !starts && retirement.must_restart(&units);
-        if undone_since.is_some() {
-            // Never delay an undo, which only restores the state before the failed change.
+        if undo.is_some_and(|undo| undo.is_automatic) {
+            // Never delay an automatic undo, which only restores the state before the failed change.
             query.services = Some(Vec::new());
         }
         Box::pin(withdraw_if_spare(
@@ -303,10 +308,7 @@ impl RemovalTask {
         .await?;
 
         // Record the beginning, so that the reload still follows if a crash leaves nothing to prune.
-        self.note.state = State::Retiring {
-            undone_since,
-            units: Some(units.clone()),
-        };
+        self.note.state = State::retiring_units(undo, Some(units.clone()));
         self.note.save(&self.state, &self.name)?;
 
         retirement.run(&stopping, &units).await?;
@@ -354,19 +356,18 @@ impl RemovalTask {
 
         // An undo restores the state before the undone change, so older files stay.
         let undo = find_undo(&self.client, &removal, self.note.index).await?;
-        let undone_since = self.to_undone_since(undo);
-        if self.hook.prunes || undone_since.is_some() {
-            Ok(State::retiring(undone_since))
+        let undo = self.select_restoring(undo);
+        if self.hook.prunes || undo.is_some() {
+            Ok(State::retiring(undo))
         } else {
             Ok(State::Ended)
         }
     }
 
-    /// Returns the index to which `undo` takes the hook's files back, if it does.
-    fn to_undone_since(&self, undo: Option<Undo>) -> Option<u64> {
+    /// Returns `undo` if it takes the hook's files back to their state before the undone change.
+    fn select_restoring(&self, undo: Option<Undo>) -> Option<Undo> {
         let state = to_record_path(&self.state, &self.name);
-        let restoring = undo.filter(|undo| is_restoring_undo(*undo, &state, self.hook.prunes, &[]));
-        restoring.map(|undo| undo.since)
+        undo.filter(|undo| is_restoring_undo(*undo, &state, self.hook.prunes, &[]))
     }
 
     /// Fails while a hook on any host comes `after` this one, and has not passed or been retired.

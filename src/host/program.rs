@@ -19,6 +19,9 @@ const SHEBANG_BYTES_MAX: u64 = 256;
 /// The characters with which a shell's command line can run more than one program.
 const OPERATORS: [char; 7] = [';', '&', '|', '\n', '(', ')', '`'];
 
+/// The quotes of a shell, and those that wrappers such as `env` put around a name in a UTF-8 locale.
+const QUOTES: [char; 4] = ['\'', '"', '\u{2018}', '\u{2019}'];
+
 /// The commands of the shell itself that pass on the exit code of something else.
 const BUILTINS: [&str; 6] = [".", "command", "eval", "exit", "return", "source"];
 
@@ -99,15 +102,38 @@ pub(crate) fn explain_exit(
 /// write their own name first, and then the program with a colon, as in `sh: 1: ngnix: not found`.
 /// A line number and `exec` may come in between.
 fn find_blamed_word<'w>(words: &'w [String], output: &str) -> Option<&'w str> {
-    let complaint = output.lines().next_back()?.split_whitespace().skip(1);
-    let mut subjects = complaint.filter_map(|word| word.strip_suffix(':'));
-    let subject = subjects.find(|subject| *subject != "exec" && subject.parse::<u32>().is_err())?;
+    let (complaint, _) = output.lines().next_back()?.rsplit_once(": ")?;
+    let is_line_number = |field: &str| field.trim_start_matches("line ").parse::<u32>().is_ok();
+    let mut fields = complaint.split(": ").skip(1);
+    let field = fields.find(|field| *field != "exec" && !is_line_number(field))?;
+    let unquoted = field.replace(QUOTES, "");
 
+    // Try the longest name first. It may contain spaces, and may follow a phrase such as
+    // "failed to execute".
+    let mut name = unquoted.as_str();
+    while !name.is_empty() && !BUILTINS.contains(&name) {
+        if let Some(word) = words.iter().find_map(|word| find_delimited(word, name)) {
+            return Some(word);
+        }
+        name = name.split_once(' ')?.1;
+    }
+    None
+}
+
+/// Returns `name` as a part of `line`, unless it occurs only inside longer words.
+fn find_delimited<'l>(line: &'l str, name: &str) -> Option<&'l str> {
     let is_separator = |letter: char| {
-        letter.is_whitespace() || OPERATORS.contains(&letter) || matches!(letter, '\'' | '"')
+        letter.is_whitespace() || OPERATORS.contains(&letter) || QUOTES.contains(&letter)
     };
-    let mut parts = words.iter().flat_map(|word| word.split(is_separator));
-    parts.find(|part| *part == subject && !BUILTINS.contains(part))
+
+    for (start, found) in line.match_indices(name) {
+        let before = line[..start].chars().next_back();
+        let after = line[start + found.len()..].chars().next();
+        if before.is_none_or(is_separator) && after.is_none_or(is_separator) {
+            return Some(found);
+        }
+    }
+    None
 }
 
 /// Returns the program of a command, unless it is a shell's command line that may run several.
@@ -232,11 +258,15 @@ mod tests {
 
     #[test]
     fn among_several_programs_only_the_output_decides() {
-        let named = Some(String::from("cannot start ngnix: no such program"));
-        assert_eq!(
-            explain("test 1 = 2 && never\ntrue && ngnix -t"),
-            [named, None]
-        );
+        for (line, program) in [
+            ("test 1 = 2 && never\ntrue && ngnix -t", "ngnix"),
+            ("true && '/no/my app/run' -t", "/no/my app/run"),
+            ("env A=1 ngnix -t", "ngnix"),
+            ("timeout 60 ngnix -t", "ngnix"),
+        ] {
+            let named = Some(format!("cannot start {program}: no such program"));
+            assert_eq!(explain(line), [named, None], "{line}");
+        }
     }
 
     #[test]

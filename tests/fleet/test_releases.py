@@ -125,6 +125,13 @@ def raise_version(member):
 
 def test_enrolments_and_records_survive_a_raise_and_a_restart(fleet):
     recorded = read_stored_overview(fleet)["rollouts"]
+    # The rollouts were listed while w1 asked for a turn. The data of 0.5.0, saved after its hooks had stopped, lacks that wait.
+    if fleet.release.cluster_version >= 7:
+        for rollout in recorded:
+            [host] = rollout["hosts"]
+            del host["blocker"]
+            host.update(waitReason=None, waitsFor=None)
+
     for is_raised in (False, True):
         member = start_member(fleet)
         assert (int(member.ctl("cluster-version")) > fleet.release.cluster_version) == is_raised

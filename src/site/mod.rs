@@ -52,7 +52,7 @@ pub(crate) use load::{
 };
 pub(crate) use schema::{SERVICE_SCHEMA, SITE_SCHEMA, list_schemas};
 pub(crate) use settings::NAME_RULE;
-pub(crate) use sources::SITE_FILE;
 #[cfg(test)]
-pub(crate) use sources::{SourceFile, Sources};
+pub(crate) use sources::SourceFile;
+pub(crate) use sources::{SITE_FILE, Sources};
 pub(crate) use supplied::SuppliedSecrets;

@@ -36,15 +36,16 @@ pub(super) fn read_checked(
     checkout: Option<&mut Checkout>,
     matches: &ArgMatches,
 ) -> Result<LoadedSite, Exit> {
+    let sources = load(site_file)?;
+
     // Check the checkout first, because the compiler would report only the consequences of a missing file.
     let mut warnings = Vec::new();
     if let Some(checkout) = checkout {
-        let sources = load(site_file)?;
         let differences = checkout.list_differences(sources.files.keys())?;
         (checkout.is_dirty, warnings) = sources.check_checkout(&differences)?;
     }
 
-    let mut site = LoadedSite::read(site_file, matches)?;
+    let mut site = LoadedSite::read(&sources, matches)?;
     site.compiled.warnings.extend(warnings);
     Ok(site)
 }

@@ -6,7 +6,7 @@ use clap::{Arg, ArgAction, ArgMatches, ValueHint, value_parser};
 
 use crate::ctl::{Exit, global};
 use crate::fleet::history::APPLY_BYTES_MAX;
-use crate::site::{Compiled, SuppliedSecrets, compile, load};
+use crate::site::{Compiled, Sources, SuppliedSecrets, compile};
 use crate::template::sandbox::Batch;
 use crate::util::user_file;
 
@@ -18,7 +18,7 @@ pub(super) struct LoadedSite {
 }
 
 impl LoadedSite {
-    pub(super) fn read(site_file: &Path, matches: &ArgMatches) -> Result<Self, Exit> {
+    pub(super) fn read(sources: &Sources, matches: &ArgMatches) -> Result<Self, Exit> {
         let batch = Batch::default();
         let secrets = match matches.get_one::<PathBuf>("secrets") {
             Some(path) => read_secrets(path)?,
@@ -26,7 +26,7 @@ impl LoadedSite {
         };
 
         Ok(Self {
-            compiled: compile(&load(site_file)?)?,
+            compiled: compile(sources)?,
             secrets,
             _batch: batch,
         })

@@ -406,7 +406,8 @@ fn describe_hosts(input: &PlanInput<'_>, stored: &Assignments, bound: &Assignmen
         .any(|name| stored.targets.contains_key(*name));
     if !left_out.is_empty() && (is_first_apply || drops_member) {
         notes.push(format!(
-            "members that no group names run no services, and are not in `all`: {}",
+            "members that no group names run no services, and are not in `all`: {}; to add one, name it in a group, \
+             and join it again with `etcdctl site user-data`",
             join_names(left_out)
         ));
     }

@@ -142,6 +142,7 @@ def test_a_misread_value_that_is_no_secret_gets_a_warning(site, text, is_doubtfu
         ("Environment=TOKEN=ab%hcd", ["doubtful-specifier"]),
         ("ExecStop=/bin/date +%H:%m", ["doubtful-specifier"]),
         ("Environment=A=%%40 B=%h/a C=%i-%H D=%(a)s E=100%\nMemoryMax=50%", []),
+        ("SetCredential=url:http://db/a%20b?uid=%s", []),
         ("ExecStop=/opt/stop --password=${A}", ["secret-argument"]),
         ("ExecStop=/bin/sh -c 'stop <<<$${A}'", []),
     ],

@@ -15,7 +15,7 @@ const UNUSUAL: &str = "ABMRWcrs";
 
 /// The settings with text for a program, which may have a `%` of its own.
 const TEXTS: &str = "Environment Exec ExecCondition ExecReload ExecStart ExecStartPost ExecStartPre ExecStop \
-                     ExecStopPost ExecStopPre HealthCmd PodmanArgs SetCredential StandardInputText";
+                     ExecStopPost ExecStopPre HealthCmd PodmanArgs StandardInputText";
 
 /// Further common settings in which systemd expands specifiers.
 const OTHERS: &str = "After Before BindPaths BindReadOnlyPaths BindsTo CacheDirectory ConfigurationDirectory Conflicts \

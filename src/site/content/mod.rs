@@ -19,7 +19,9 @@ use std::borrow::Cow;
 
 use super::checks::Check;
 
-pub(super) use environment::{Marks, QUOTED_APOSTROPHE, Reader, Readers, is_unusable};
+pub(super) use environment::{
+    Marks, QUOTED_APOSTROPHE, Reader, Readers, is_unusable, list_lossy_lines,
+};
 pub(super) use unit_file::{find_unit_type, strip_unit_directory};
 pub(super) use unit_kind::UnitKind;
 

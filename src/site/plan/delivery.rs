@@ -109,9 +109,39 @@ impl Delivery<'_> {
                 );
                 let line = find_line(file.text, |line| line.starts_with(&found.line_start));
                 faults.extend(self.trace(file, line, check, &message));
+            } else if *reader != Reader::Podman
+                && let Some(line) = self.find_lossy_line(file)
+            {
+                let message = format!(
+                    "{subject} would drop a backslash or a line from a value that has a secret; \
+                     apply `quote` to the whole value, as the last filter"
+                );
+                faults.extend(self.trace(file, line, check, &message));
             }
         }
         faults
+    }
+
+    /// Returns a line in which systemd loses text because of a secret. It needs no marks, which a filter may destroy.
+    fn find_lossy_line(&self, file: &HostFile<'_>) -> Option<usize> {
+        let (_, source) = self.renderer.service.find_source(file.dest)?;
+        let source = String::from_utf8_lossy(source);
+        let is_literal = |line: &str| source.lines().any(|literal| literal.trim() == line);
+
+        // Discount what is also lost with placeholders, because no secret has caused that.
+        let shown = self.find_path(file).shown.as_ref();
+        let public = String::from_utf8_lossy(shown.map(Content::as_bytes).unwrap_or_default());
+        let mut public_lines = content::list_lossy_lines(&public);
+        public_lines.retain(|line| !is_literal(line));
+
+        let mut lines = content::list_lossy_lines(file.text);
+        lines.retain(|line| !is_literal(line));
+        if lines.len() <= public_lines.len() {
+            return None;
+        }
+
+        let lossy = lines.iter().find(|line| !public_lines.contains(*line))?;
+        Some(find_line(file.text, |line| line.trim() == *lossy))
     }
 
     /// Refuses the first file that has the printed form of a misread value, and has it from the secret.

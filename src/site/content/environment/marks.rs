@@ -1,8 +1,8 @@
 //! Finds a secret that the reader of an environment file would alter.
 //!
 //! The template is rendered once more, with marks around each secret. The marks show where the secret has gone, through
-//! whatever variables and filters, and whether `quote` or `to_json` has encoded it. A filter such as `urlencode` or
-//! `b64encode` destroys the marks, but its result needs no quotes either.
+//! whatever variables and filters, and whether `quote` or `to_json` has encoded it. Some filters destroy the marks.
+//! The result of `urlencode` or `b64encode` needs no quotes. For `split` or `b64decode`, `list_lossy_lines` reads the result.
 
 use std::ops::Range;
 

@@ -18,6 +18,8 @@ pub(in crate::site) use readers::{Reader, Readers};
 /// The length from which Linux refuses an environment variable, in bytes.
 const VARIABLE_BYTES_MAX: usize = 128 << 10;
 
+const DROPPED_BACKSLASH: &str = "systemd drops the backslash from this value; put the value in single quotes, or print it with `quote`";
+
 pub(super) fn check<'a>(files: &'a [HostFile<'a>]) -> Vec<Problem<'a>> {
     let readers = Readers::new(files);
     let mut problems = Vec::new();
@@ -52,6 +54,36 @@ pub(in crate::site) fn is_unusable(text: &str) -> bool {
     let reading = Reading::new(text);
     let mut assignments = reading.states.split(|state| *state == State::BeforeName);
     text.contains(is_refused) || assignments.any(|states| states.len() >= VARIABLE_BYTES_MAX)
+}
+
+/// Lists the lines in which systemd loses part of a value: it drops a backslash, or ignores the value's further lines.
+pub(in crate::site) fn list_lossy_lines(text: &str) -> Vec<&str> {
+    let reading = Reading::new(text);
+    let mut lossy = Vec::new();
+    let mut follows_value = false;
+    let mut start = 0;
+
+    for line in text.split_inclusive('\n') {
+        let states = &reading.states[start..start + line.len()];
+        start += line.len();
+
+        let trimmed = line.trim();
+        let mut is_lossy = check_value(line, states) == Some(DROPPED_BACKSLASH);
+        if states.first() == Some(&State::BeforeName) && !trimmed.is_empty() {
+            if trimmed.starts_with(['#', ';']) {
+                follows_value = false;
+            } else if check_name(trimmed).is_none() {
+                follows_value = true;
+            } else {
+                is_lossy |= follows_value;
+            }
+        }
+
+        if is_lossy {
+            lossy.push(trimmed);
+        }
+    }
+    lossy
 }
 
 /// Returns the first line that systemd ignores, or else the first that it probably misreads.
@@ -129,9 +161,7 @@ fn check_value(line: &str, states: &[State]) -> Option<&'static str> {
             (b' ' | b'\t', b'#') if is_unquoted => Some(
                 "systemd takes this comment as part of the value; move it to a line of its own, or put the value in quotes",
             ),
-            (b'\\', next) if is_unquoted && !b"\n\r \t\\\"'$`#;".contains(&next) => Some(
-                "systemd drops the backslash from this value; put the value in single quotes, or print it with `quote`",
-            ),
+            (b'\\', next) if is_unquoted && !b"\n\r \t\\\"'$`#;".contains(&next) => Some(DROPPED_BACKSLASH),
             _ => None,
         }
     })

@@ -217,9 +217,10 @@ case_written_documents() {
     options=$(sed -n 's/^#> options //p' "$file")
     printf '[Service]\nExecStart=\nExecStart=/usr/bin/etcd-cloudinit --from-cloud-init --detect-addresses %s\n' "$options" \
       >"$(host_disk h1)/etc/systemd/system/etcd-cloudinit.service.d/all.conf"
-    # The other members of the document do not exist.
+    # The other members of the document do not exist, and neither does its disk, without which etcd does not start.
     status=$(sed "s,https://discovery.example.test/[0-9a-f]*,$(host_run h1 curl -sf http://127.0.0.1:8087/new),
       s,initial-cluster: a=.*,initial-cluster: h2=http://$(host_address h2):7001,
+      s,What=/dev/xvdb,What=tmpfs,; s,Type=ext4,Type=tmpfs,
       s,peers: \\[.*\\],peers: [$(host_address h2):7001],
       s,worker1=http://10.0.0.11:2380\\,,,; s,\\,worker3=.*,,; s,peers: 10.0.0.2.*,peers: \"\",; s,10.0.0.1:,$(host_address h1):," "$file" | apply h1)
     want=active

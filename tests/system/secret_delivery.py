@@ -119,7 +119,8 @@ class Host:
         (self.disk / "root/secrets").write_bytes("".join(secret.source for secret in credentials).encode())
 
     def print_history(self):
-        return self.run("cd /root/site; etcdctl -o json history").stdout
+        """Return the changes of the site's keys. The whole history also has what a new member records by itself."""
+        return self.run("cd /root/site; etcdctl -o json history /sites/production").stdout
 
 
 def parse_environment(data):
@@ -134,6 +135,7 @@ def apply(host, secrets):
         host.write_site(credentials, variables)
         done = host.run("cd /root/site; etcdctl apply . --yes --secrets /root/secrets", check=False)
         if done.returncode == 0:
+            assert host.print_history() != history, "the history misses an apply"
             return credentials, variables
 
         printed = (done.stdout + done.stderr).decode()

@@ -206,6 +206,17 @@ impl Survey<'_> {
             }
 
             for item in &heard.report.items.hooks {
+                // The outcome follows from the steps of a turn, which can overtake the host's report.
+                let has_applied = progress.hooks.iter().any(|result| {
+                    let is_own = result.host == *host && result.group.hook == item.name;
+                    is_own && result.group.api == undo.api && result.stage == HookStage::Applied
+                });
+                let is_report_older = item
+                    .progress
+                    .as_ref()
+                    .is_some_and(|own| own.has_rollout && own.applied <= undo.since);
+                progress.awaits_leftovers |= has_applied && is_report_older;
+
                 let reported = &item.notices.leftovers;
                 for leftover in reported {
                     let hook = leftover.hook.as_str();

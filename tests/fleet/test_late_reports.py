@@ -51,3 +51,17 @@ def test_the_report_of_an_edit_that_has_passed_adds_no_suspect(ci):
         output = job.finish(5)
         assert ci.list_undone() == [job.change], output
         assert host.read() == ci.get() == "good"
+
+
+def test_an_undo_warns_if_no_report_tells_of_its_leftovers(ci):
+    with host_with_late_reports(ci, "isEdited") as host:
+        first_run = host.flag("hold-first")
+        ci.wait_for_report(host.start(), "isEdited")
+        first_run.unlink()
+        job = ci.start_job(value="good")
+        job.finish(0)
+
+        undone = ci.attempt("undo", str(job.change), "--wait")
+        assert undone.returncode == 0, undone
+        assert "a host has not reported whether the undo has left paths" in undone.stderr
+        assert host.read() == "first"

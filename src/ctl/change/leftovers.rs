@@ -1,12 +1,45 @@
 //! Names the paths that an undo has neither removed nor restored.
 
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
 use super::report::ChangeReport;
 use crate::ctl::Exit;
 use crate::ctl::rollout::explain::to_line;
-use crate::ctl::rollout::print_progress;
+use crate::ctl::rollout::{AwaitedHooks, FollowedChange, print_progress};
 use crate::ctl::session::Session;
 use crate::fleet::rollout::{ChangeProgress, UndoLeftover};
 use crate::review::join_names;
+
+/// The longest wait for the reports with the leftovers. A host normally reports within two seconds.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Waits until the hosts have reported the leftovers of `undo`, and adds them to its progress.
+pub(super) async fn await_leftovers(
+    session: &Session,
+    hooks: &AwaitedHooks,
+    undo: &mut FollowedChange,
+) {
+    let deadline = Instant::now() + REPORT_TIMEOUT;
+    while undo.progress.awaits_leftovers && Instant::now() < deadline {
+        sleep(POLL_INTERVAL).await;
+        let Ok(present) = hooks.fetch_ended(session, undo.id).await else {
+            break;
+        };
+
+        undo.progress.leftovers = present.leftovers;
+        undo.progress.lacks_leftovers = present.lacks_leftovers;
+        undo.progress.awaits_leftovers = present.awaits_leftovers;
+    }
+
+    if undo.progress.awaits_leftovers {
+        let warning = "etcdctl: warning: a host has not reported whether the undo has left paths; etcdctl doctor counts them";
+        print_progress(session, warning);
+    }
+}
 
 /// Warns of the leftovers of an undo. Hosts and members before release 0.6.0 report none.
 pub(super) fn report_leftovers(

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::later_jobs::LaterJobs;
-use super::leftovers::report_leftovers;
+use super::leftovers::{await_leftovers, report_leftovers};
 use super::report::ChangeReport;
 use super::running_units::report_running_units;
 use super::whole_file::AppliedFile;
@@ -92,7 +92,7 @@ impl ChangeWait<'_> {
     ) -> Result<(), Exit> {
         let followed = self.find_decisive_change(hooks, &mut deadline).await;
 
-        let Some(followed) = followed.map_err(|exit| self.explain_error(exit))? else {
+        let Some(mut followed) = followed.map_err(|exit| self.explain_error(exit))? else {
             // A site may have no service on any host, as before the first host of a role boots.
             if hooks.is_site {
                 let present = hooks.fetch_present(self.session, &deadline).await;
@@ -119,6 +119,10 @@ impl ChangeWait<'_> {
         };
 
         let is_undo = self.verb == Verb::Undo;
+        if is_undo {
+            Box::pin(await_leftovers(self.session, hooks, &mut followed)).await;
+        }
+
         let Err(exit) = self
             .report_outcome("wait", is_undo, &followed, &deadline)
             .await

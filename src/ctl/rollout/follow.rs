@@ -163,13 +163,22 @@ impl AwaitedHooks {
         session: &Session,
         id: u64,
     ) -> Result<Vec<HookResult>, RecordError> {
+        Ok(self.fetch_ended(session, id).await?.hooks)
+    }
+
+    /// Fetches the progress of change `id`, which has ended.
+    pub(crate) async fn fetch_ended(
+        &self,
+        session: &Session,
+        id: u64,
+    ) -> Result<ChangeProgress, RecordError> {
         let query = ProgressQuery {
             change: Some(id),
             ..self.query.clone()
         };
         let deadline = WaitDeadline::new(Some(DISCOVERY_LIMIT));
         let read = || session.client.fetch_progress(&query);
-        Ok(deadline.retry(session, read).await?.hooks)
+        deadline.retry(session, read).await
     }
 
     /// Waits for the outcome of change `id`. If the hooks apply a later change instead, returns the

@@ -179,6 +179,9 @@ pub(crate) struct ChangeProgress {
     /// Whether a host has more leftovers than its report takes.
     #[serde(skip_serializing_if = "Not::not")]
     pub(crate) lacks_leftovers: bool,
+    /// Whether a host that has applied the undo has not yet reported its leftovers.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(crate) awaits_leftovers: bool,
 }
 
 /// A path that an undo has neither removed nor restored.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::{sleep, timeout};
 
 use super::report::ChangeReport;
 use crate::ctl::Exit;
@@ -23,22 +23,21 @@ pub(super) async fn await_leftovers(
     hooks: &AwaitedHooks,
     undo: &mut FollowedChange,
 ) {
-    let deadline = Instant::now() + REPORT_TIMEOUT;
-    while undo.progress.awaits_leftovers && Instant::now() < deadline {
-        sleep(POLL_INTERVAL).await;
-        let Ok(present) = hooks.fetch_ended(session, undo.id).await else {
-            break;
-        };
+    let polling = async {
+        while undo.progress.awaits_leftovers {
+            sleep(POLL_INTERVAL).await;
+            let Ok(present) = hooks.fetch_ended(session, undo.id).await else {
+                break;
+            };
 
-        undo.progress.leftovers = present.leftovers;
-        undo.progress.lacks_leftovers = present.lacks_leftovers;
-        undo.progress.awaits_leftovers = present.awaits_leftovers;
-    }
+            undo.progress.leftovers = present.leftovers;
+            undo.progress.lacks_leftovers = present.lacks_leftovers;
+            undo.progress.awaits_leftovers = present.awaits_leftovers;
+        }
+    };
 
-    if undo.progress.awaits_leftovers {
-        let warning = "etcdctl: warning: a host has not reported whether the undo has left paths; etcdctl doctor counts them";
-        print_progress(session, warning);
-    }
+    // The undo has succeeded either way. `report_leftovers` warns of a missing report.
+    let _ = timeout(REPORT_TIMEOUT, polling).await;
 }
 
 /// Warns of the leftovers of an undo. Hosts and members before release 0.6.0 report none.
@@ -47,6 +46,11 @@ pub(super) fn report_leftovers(
     progress: &ChangeProgress,
     report: &mut ChangeReport,
 ) -> Result<(), Exit> {
+    if progress.awaits_leftovers {
+        let warning = "etcdctl: warning: a host has not reported whether the undo has left paths; etcdctl doctor counts them";
+        print_progress(session, warning);
+        report.add("awaitsLeftovers", "", serde_json::json!(true))?;
+    }
     if progress.leftovers.is_empty() {
         return Ok(());
     }

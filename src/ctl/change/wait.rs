@@ -379,7 +379,8 @@ impl ChangeWait<'_> {
         self.report.add_change("undo", &counts, Some(failed))?;
 
         let mut deadline = WaitDeadline::new(self.limit);
-        let followed = hooks.follow(self.session, undo, &mut deadline).await?;
+        let mut followed = hooks.follow(self.session, undo, &mut deadline).await?;
+        Box::pin(await_leftovers(self.session, hooks, &mut followed)).await;
         self.report_outcome("undoWait", true, &followed, &deadline)
             .await
     }

@@ -75,7 +75,7 @@ pub(crate) struct SiteHost {
     /// The unit that each service left running when the host last retired it.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) running_units: BTreeMap<String, String>,
-    /// Those of these services that are known to have found their unit stopped and disabled.
+    /// The services in `running_units` whose unit was stopped and disabled before they started it.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) started_by: BTreeSet<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -9,7 +9,7 @@ use nix::ifaddrs::getifaddrs;
 /// The open listeners that ask for no certificate. A port stays open for the life of the process.
 static LISTENERS: Mutex<Vec<Listener>> = Mutex::new(Vec::new());
 
-/// What a port serves.
+/// The purpose of a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PortKind {
     Client,

@@ -25,7 +25,7 @@ pub(crate) struct SuppliedSecrets {
 pub(super) struct Misreading {
     pub(super) secret: String,
     pub(super) line: usize,
-    /// What YAML does, and the remedy.
+    /// A description of how YAML alters the value, with the remedy.
     pub(super) cause: &'static str,
     /// The printed form of a boolean or a collection. Such a value is misread only if a file has that form.
     pub(super) printed: Option<String>,

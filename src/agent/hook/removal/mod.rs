@@ -57,7 +57,7 @@ pub(super) struct Removals {
     clock: Interval,
 }
 
-/// What removed hooks have left on this host. All but `warnings` cover only the removals that this
+/// The leftovers of removed hooks on this host. All but `warnings` cover only the removals that this
 /// process has finished.
 #[derive(Default)]
 pub(super) struct Remains {
@@ -66,7 +66,7 @@ pub(super) struct Remains {
     pub(super) paths: Vec<Leftover>,
     /// The unit that each service of a site has left running.
     pub(super) running_units: BTreeMap<String, String>,
-    /// Those of these services that have found their unit stopped and disabled.
+    /// The services in `running_units` whose unit was stopped and disabled before they started it.
     pub(super) started_by: BTreeSet<String>,
 }
 

@@ -336,7 +336,9 @@ def open_site(programs, processes, release, is_restored=False):
         site.fleet.ctl("snapshot", "restore", processes.folder / "backup.snap", "--name", "n1", "--data-dir", site.member.data)
     site.start_member()
     site.start_recorded_workers()
-    wait_for(lambda: site.member.ctl("host", "list").count("up to date") == 2 * len(WORKERS), "both services report")
+
+    report = "cache: up to date, hooks-from: up to date, web: up to date"
+    wait_for(lambda: site.member.ctl("host", "list").count(report) == len(WORKERS), "all hooks of both hosts report")
     return site
 
 
